@@ -8,7 +8,7 @@
 # binaries. A running daemon uses the old version until it is restarted; containers keep running during the restart.
 #
 # --uninstall stops the systemd service and removes the installed files. It does not delete data, and does not stop
-# containers or the processes that serve them, such as the HTTP proxy. Run `swarmctl leave` first.
+# containers or the processes that serve them, such as the HTTP proxy. Run `swarmctl cluster leave` first.
 set -eu
 # The created directories must be accessible to all users.
 umask 022

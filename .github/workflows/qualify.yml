@@ -1,7 +1,10 @@
-# Runs the slow suites of docs/qualification.md, each on a separate machine.
+# Runs the gate and the other suites of docs/qualification.md, each on a separate machine. A push runs only
+# the suites whose subject it has changed.
 name: Qualification
 
 on:
+  push:
+    branches: [main]
   schedule:
     - cron: "17 2 * * 6"
   workflow_dispatch:
@@ -14,17 +17,23 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     container: rust:1.95.0-bookworm
+    env:
+      GIT_CONFIG_PARAMETERS: "'safe.directory=*'"
+      # Empty unless the event is a push.
+      BEFORE: ${{ github.event.before }}
     outputs:
       suites: ${{ steps.list.outputs.suites }}
     steps:
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
+          fetch-depth: 0
       - id: list
-        run: cargo xtask qualify --list >> "$GITHUB_OUTPUT"
+        run: cargo xtask qualify --list ${BEFORE:+"$BEFORE"} >> "$GITHUB_OUTPUT"
 
   suite:
     needs: list
+    if: needs.list.outputs.suites != '[]'
     strategy:
       fail-fast: false
       matrix:

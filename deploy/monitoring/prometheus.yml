@@ -1,5 +1,5 @@
 # Prometheus configuration for nodes that run swarmd with --metrics-addr 0.0.0.0:9323. Nodes are discovered through a
-# manager's Docker API, which requires 'swarmctl update --remote-api on'. Create a client certificate on a manager:
+# manager's Docker API, which requires 'swarmctl cluster update --remote-api on'. Create a client certificate on a manager:
 #
 #   swarmctl client create --role viewer --output client prometheus
 #

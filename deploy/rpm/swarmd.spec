@@ -66,7 +66,7 @@ if [ -d /run/systemd/system ]; then
 fi
 if [ -d /var/lib/swarmd ]; then
     echo "swarmd: containers keep running, and /var/lib/swarmd is preserved; reinstalling the package restores both"
-    echo "swarmd: to stop the containers, reinstall the package and run 'swarmctl leave --force' before removing it"
+    echo "swarmd: to stop the containers, reinstall the package and run 'swarmctl cluster leave --force' before removing it"
 fi
 
 %filetriggerpostun -- /usr/bin/docker

@@ -110,7 +110,7 @@ fn exhausted_network_expands_automatically_and_keeps_connections() {
     let cluster = Cluster::unjoined(2);
     // A /29 has six addresses: the gateway, the VIP, two nodes and two tasks.
     ctl(&cluster, "init --default-addr-pool 10.0.0.0/8 --default-addr-pool-mask-length 29");
-    let token = ctl(&cluster, "join-token -q worker");
+    let token = ctl(&cluster, "cluster join-token -q worker");
     let manager = format!("{}:2377", cluster.address("m1"));
     cluster.ctl("m2", &["join", "--token", &token, &manager]).ok();
     cluster.load_busybox("m1");

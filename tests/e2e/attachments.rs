@@ -193,7 +193,7 @@ fn daemon_kills_neither_leak_nor_duplicate_addresses() {
             outcome => Err(outcome.stderr),
         }
     });
-    fixture.cluster.ctl("w1", &["leave"]).ok();
+    fixture.cluster.ctl("w1", &["cluster", "leave"]).ok();
     assert_eq!(fixture.address("w1", "kept"), "");
     fixture.docker("w1", "exec kept true").ok();
     fixture.wait_allocated(1);

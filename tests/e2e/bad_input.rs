@@ -19,7 +19,7 @@ fn assert_rejected(cluster: &Cluster, node: &str, args: &[&str], expected: &[&st
 fn failed_join_reports_reason_and_leaves_host_unchanged() {
     let cluster = Cluster::unjoined(2);
     cluster.ctl("m1", &["init"]).ok();
-    let token = cluster.ctl("m1", &["join-token", "-q", "worker"]).ok();
+    let token = cluster.ctl("m1", &["cluster", "join-token", "-q", "worker"]).ok();
     let address = cluster.address("m1");
     let unreachable = address.trim_end_matches("11").to_owned() + "99";
     let secret = token.rsplit('-').next().expect("token should contain a dash");
@@ -43,15 +43,20 @@ fn failed_join_reports_reason_and_leaves_host_unchanged() {
         assert_rejected(&cluster, "m2", &["join", "--token", token, address], expected);
         assert!(cluster.ctl("m2", &["info"]).ok().contains("Swarm: inactive"), "{token} {address}");
     }
-    cluster.ctl("m1", &["join-token", "--rotate", "-q", "worker"]).ok();
+    cluster.ctl("m1", &["cluster", "join-token", "--rotate", "-q", "worker"]).ok();
     let join_with_old_token = ["join", "--token", &token, &address];
     assert_rejected(&cluster, "m2", &join_with_old_token, &["a valid join token is necessary"]);
     assert_eq!(cluster.ctl("m1", &["node", "ls", "-q"]).ok().lines().count(), 1);
     assert_rejected(&cluster, "m2", &["node", "ls"], &["not part of a cluster", "swarmctl init"]);
-    assert_rejected(&cluster, "m2", &["leave"], &["not part of a swarm"]);
-    assert_rejected(&cluster, "m1", &["init"], &["already part of a swarm", "swarmctl leave"]);
+    assert_rejected(&cluster, "m2", &["cluster", "leave"], &["not part of a swarm"]);
+    assert_rejected(
+        &cluster,
+        "m1",
+        &["init"],
+        &["already part of a swarm", "swarmctl cluster leave"],
+    );
     // The host can still join.
-    let new_token = cluster.ctl("m1", &["join-token", "-q", "worker"]).ok();
+    let new_token = cluster.ctl("m1", &["cluster", "join-token", "-q", "worker"]).ok();
     cluster.ctl("m2", &["join", "--token", &new_token, &address]).ok();
     assert_rejected(
         &cluster,
@@ -88,7 +93,7 @@ fn invalid_service_is_rejected_with_reason() {
         (&["--mount", "type=bind,target=/x", "busybox"], &["source"]),
         (&["--mount", "type=tmpfs,target=x", "busybox"], &["x", "absolute"]),
         (&["--mount", "target=/x", "--mount", "type=tmpfs,target=/x", "busybox"], &["/x"]),
-        (&["--limit-memory", "1k", "busybox"], &["1024", "must be at least"]),
+        (&["--limit-memory", "1k", "busybox"], &["1024", "Must be at least 4MiB"]),
         (&["--limit-memory", "lots", "busybox"], &["lots"]),
         (&["--limit-cpu", "-1", "busybox"], &["-1"]),
         (&["--env", "=x", "busybox"], &["=x"]),
@@ -115,7 +120,7 @@ fn invalid_service_is_rejected_with_reason() {
         (&["service", "scale", "nosuch=2"], &["service nosuch not found"]),
         (&["service", "scale", "first=many"], &["many"]),
         (&["service", "rollback", "first"], &["does not have a previous spec"]),
-        (&["service", "rollback", "--to", "7", "first"], &["has no version 7"]),
+        (&["service", "rollback", "--to", "7", "first"], &["has no revision 7"]),
         (&["service", "logs", "nosuch"], &["nosuch"]),
         (&["service", "ps", "nosuch"], &["nosuch"]),
         (

@@ -20,7 +20,7 @@ const MAX_READ_ONLY_REQUESTS: usize = 256;
 fn incomplete_anonymous_requests_use_bounded_memory() {
     let cluster = Cluster::unjoined(2);
     cluster.ctl("m1", &["init"]).ok();
-    let token = cluster.ctl("m1", &["join-token", "-q", "worker"]).ok();
+    let token = cluster.ctl("m1", &["cluster", "join-token", "-q", "worker"]).ok();
     let (before, flood) = (cluster.daemon_memory("m1"), Flood::default());
     let responses = flood.start_anonymous(&cluster, "m1");
     eventually("1,000 requests are rejected", || {

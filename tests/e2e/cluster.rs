@@ -3,7 +3,7 @@
 use support::{Cluster, eventually};
 
 fn join_token(cluster: &Cluster, node: &str, role: &str) -> String {
-    cluster.ctl(node, &["join-token", "-q", role]).ok()
+    cluster.ctl(node, &["cluster", "join-token", "-q", role]).ok()
 }
 
 /// Joins `host` to the cluster through `manager`.
@@ -44,7 +44,7 @@ fn join_token_sets_role_and_rotation_revokes_it() {
         &["m1 Ready Active Leader", "m2 Ready Active", "m3 Ready Active Reachable"],
     );
 
-    let output = cluster.ctl("m3", &["join-token", "--rotate", "worker"]).ok();
+    let output = cluster.ctl("m3", &["cluster", "join-token", "--rotate", "worker"]).ok();
     let new_token = join_token(&cluster, "m1", "worker");
     assert!(
         output.starts_with("Successfully rotated worker join token.")
@@ -164,7 +164,7 @@ fn removing_down_node_revokes_its_certificate() {
     assert_eq!(node_rows(&cluster, "m1").len(), 2);
 
     // The host can rejoin as a new node.
-    cluster.ctl("w1", &["leave"]).ok();
+    cluster.ctl("w1", &["cluster", "leave"]).ok();
     join(&cluster, "w1", "worker", "m2");
     eventually("w1 is ready again", || {
         let actual = node_rows(&cluster, "m1");
@@ -195,19 +195,19 @@ fn only_managers_need_force_to_leave() {
     let cluster = Cluster::with_busybox(3, 1);
     cluster.create_service("m1", &["--name", "s", "--mode", "global", "busybox", "sleep", "1000"]);
     cluster.wait_running("m1", "s", 4);
-    assert_eq!(cluster.ctl("w1", &["leave"]).ok(), "Node left the swarm.");
+    assert_eq!(cluster.ctl("w1", &["cluster", "leave"]).ok(), "Node left the swarm.");
     assert!(cluster.ctl("w1", &["info"]).ok().contains("Swarm: inactive"));
     eventually("w1 is down and its container is removed", || {
         let (actual, count) = (node_rows(&cluster, "m1"), cluster.container_pids().len());
         let down = actual.contains(&"w1 Down Active".to_owned());
         if down && count == 3 { Ok(()) } else { Err(format!("{count} {actual:?}")) }
     });
-    let error = cluster.ctl("w1", &["leave"]).failure();
+    let error = cluster.ctl("w1", &["cluster", "leave"]).failure();
     assert!(error.contains("this node is not part of a swarm"), "{error}");
 
-    let error = cluster.ctl("m3", &["leave"]).failure();
+    let error = cluster.ctl("m3", &["cluster", "leave"]).failure();
     assert!(error.contains("leaves 2 managers out of 3"), "{error}");
-    assert_eq!(cluster.ctl("m3", &["leave", "--force"]).ok(), "Node left the swarm.");
+    assert_eq!(cluster.ctl("m3", &["cluster", "leave", "--force"]).ok(), "Node left the swarm.");
     eventually("two managers remain available", || {
         let actual = node_rows(&cluster, "m1");
         let managers = actual.iter().filter(|n| n.ends_with("Leader") || n.ends_with("Reachable"));
@@ -215,11 +215,11 @@ fn only_managers_need_force_to_leave() {
     });
     // The manager that left is no longer a Raft voter, so a second one can leave without losing
     // quorum.
-    cluster.ctl("m2", &["leave", "--force"]).ok();
+    cluster.ctl("m2", &["cluster", "leave", "--force"]).ok();
     cluster.ctl("m1", &["config", "create", "after", "/etc/hostname"]).ok();
-    let error = cluster.ctl("m1", &["leave"]).failure();
+    let error = cluster.ctl("m1", &["cluster", "leave"]).failure();
     assert!(error.contains("Removing the last manager erases all current state"), "{error}");
-    cluster.ctl("m1", &["leave", "--force"]).ok();
+    cluster.ctl("m1", &["cluster", "leave", "--force"]).ok();
     assert!(cluster.ctl("m1", &["node", "ls"]).failure().contains("swarmctl init"));
     assert!(cluster.container_pids().is_empty());
 }

@@ -9,7 +9,7 @@ use tempfile::TempDir;
 
 /// Joins a host to m1's cluster as a manager.
 fn join(cluster: &Cluster, node: &str) {
-    let token = cluster.ctl("m1", &["join-token", "-q", "manager"]).ok();
+    let token = cluster.ctl("m1", &["cluster", "join-token", "-q", "manager"]).ok();
     let manager = format!("{}:2377", cluster.address("m1"));
     cluster.ctl(node, &["join", "--token", &token, &manager]).ok();
 }

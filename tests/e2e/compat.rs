@@ -13,6 +13,7 @@ mod network;
 mod responses;
 mod runtime;
 mod swarm;
+mod waiting;
 
 use support::docker::DockerCli;
 use support::{Cluster, Outcome};

@@ -4,15 +4,19 @@ use std::collections::BTreeSet;
 use std::process::Command;
 
 use support::docker::DockerCli;
-use support::{Cluster, Outcome, binary, cases, eventually, fetch, get, workspace};
+use support::{
+    Cluster, Outcome, Target, binary, cases, eventually, fetch, get, under_load, workspace,
+};
 
 use crate::docs;
 
 /// Loads the demo images on m1, building them from Debian packages if necessary.
 fn load_images(cluster: &Cluster) {
     let dir = workspace().join("target/images/demo");
-    let mut build = Command::new("sh");
-    build.arg(workspace().join("deploy/demo/images.sh")).arg(&dir).arg(binary("demo-web"));
+    let script = workspace().join("deploy/demo/images.sh");
+    // Several tests build the images into the same directory.
+    let mut build = Command::new("flock");
+    build.arg(&script).arg("sh").arg(&script).arg(&dir).arg(binary("demo-web"));
     Outcome::run(&mut build).ok();
     for image in ["nginx", "redis", "web"] {
         let archive = dir.join(format!("{image}.tar"));
@@ -39,6 +43,33 @@ fn demo_stack_runs() {
     load_images(&cluster);
 
     cases!(cluster, [docker_deploys_and_removes_it, serves_page_and_keeps_counter, readme]);
+}
+
+#[test]
+#[ignore = "needs root, runsc"]
+fn demo_stack_runs_with_gvisor_and_updates_without_failed_requests() {
+    let (_config, cluster) = crate::runtimes::node_with_gvisor();
+    load_images(&cluster);
+    let policy =
+        "swarmctl stack policy set --runtime runsc --allow port=8080,domain=demo.test demo";
+    cluster.shell("m1", policy).ok();
+
+    deploy(&cluster);
+    assert!(cluster.shell("m1", "swarmctl exec demo_nginx busybox dmesg").ok().contains("gVisor"));
+
+    // nginx resolves the name `web`, and the web tasks resolve `redis`.
+    let address = cluster.address("m1");
+    let page = eventually("the page has a count", || match get(&address, 8080)? {
+        page if page.contains("unknown") => Err(page),
+        page => Ok(page),
+    });
+    assert!(visits(&page) > 0, "{page}");
+
+    let targets = [Target { from: None, to: format!("{address}:8080").parse().unwrap() }];
+    let update = "swarmctl service update -q --force --update-monitor 1ms demo_web";
+    let (stats, outcome) = under_load(&targets, 20, || cluster.shell("m1", update));
+    outcome.ok();
+    assert!(stats.total() > 0 && stats.failed.is_empty(), "{stats}\n{:#?}", stats.failed);
 }
 
 fn docker_deploys_and_removes_it(cluster: &Cluster) {

@@ -207,6 +207,19 @@ fn generated_images_have_the_same_files_as_in_docker() {
 
 #[test]
 #[ignore = "needs root, docker-engine, python3"]
+fn copy_and_add_build_the_same_files_as_in_docker() {
+    let reference = ReferenceEngine::start();
+    let cluster = Cluster::unjoined(1);
+
+    // A step of 1 runs all combinations. 7 varies both the destination and the existing file.
+    let step = std::env::var("SWARM_DIFFERENTIAL_COPY_STEP").unwrap_or_else(|_| "7".to_owned());
+    let mut command = script("copies.py");
+    command.arg(reference.socket()).arg(cluster.docker_socket("m1")).arg(step);
+    println!("{}", Outcome::run(&mut command).ok());
+}
+
+#[test]
+#[ignore = "needs root, docker-engine, python3"]
 fn pulls_survive_the_registry_faults_that_docker_survives() {
     let reference = ReferenceEngine::start();
     let cluster = Cluster::unjoined(1);
@@ -306,4 +319,48 @@ fn inspect_output_creates_an_equal_container() {
         (true, compare(Kind::Container, config, &original, &copy))
     });
     assert!(failures.is_empty(), "{} differ:\n{}", failures.len(), failures.join("\n"));
+}
+
+/// Each line of `read_back.jsonl` has a collection, a field, and the field's zero value, default and
+/// another value. Docker reports the default for a field that is absent or zero.
+#[test]
+#[ignore = "needs root"]
+fn containers_and_volumes_read_back_as_absent_zero_default_and_another_value() {
+    let (_cluster, docker) = start_swarmd();
+
+    for line in include_str!("differential/read_back.jsonl").lines() {
+        let (collection, field, zero, default, other): (String, String, Value, Value, Value) =
+            serde_json::from_str(line).unwrap();
+        let (kind, base, reported) = match (collection.as_str(), field.as_str()) {
+            ("volumes", _) => {
+                (Kind::Volume, Kind::Volume.base(), field.replace("DriverOpts", "Options"))
+            }
+            (_, path) => {
+                let parent = if path.starts_with("/HostConfig") { "" } else { "/Config" };
+                let base = json!({"Image": "busybox", "Cmd": ["true"]});
+                (Kind::Container, base, format!("{parent}{path}"))
+            }
+        };
+
+        let mut cases = vec![(None, &default), (Some(&zero), &default), (Some(&other), &other)];
+        if default != zero {
+            cases.push((Some(&default), &default));
+        }
+        for (value, expected) in cases {
+            let mut request = base.clone();
+            if let Some(value) = value {
+                let keys = field.split('/').skip(1);
+                *keys.fold(&mut request, |object, key| &mut object[key]) = value.clone();
+            }
+
+            let created = create(&docker, kind, &request);
+            let Creation::Accepted(response) = &created else { panic!("{request}: {created:?}") };
+            // As in Go, most fields do not distinguish zero from absence.
+            let actual = response.pointer(&reported).filter(|actual| !actual.is_null());
+            assert_eq!(actual.unwrap_or(&zero), expected, "{request}");
+            if matches!(kind, Kind::Volume) && zero.is_object() {
+                assert_eq!(actual, value, "{request}");
+            }
+        }
+    }
 }

@@ -218,7 +218,7 @@ fn dns_server_restarts_and_exits_on_leave() {
     kill(Pid::from_raw(restarted_pid), Signal::SIGSTOP).unwrap();
     start_daemon(&cluster);
     assert_eq!(eventually("web resolves again", || web.resolve("web")), expected);
-    cluster.shell("m1", "swarmctl leave --force").ok();
+    cluster.shell("m1", "swarmctl cluster leave --force").ok();
     for process in [DNS_BINARY, "dns-broker"] {
         eventually("the DNS server has exited", || match cluster.find_pid("m1", process) {
             Ok(pid) => Err(format!("{process} ({pid}) is still running")),

@@ -19,7 +19,7 @@ fn new_api_versions_change_only_for_their_clients() {
     for (path, removed) in [
         ("/containers/web/json".to_owned(), "\"HairpinMode\""),
         ("/images/busybox/json".to_owned(), "\"Parent\""),
-        ("/system/df".to_owned(), "\"LayersSize\""),
+        ("/system/df?verbose=1".to_owned(), "\"LayersSize\""),
         (format!("/events?since=1&until={now}"), "\"status\""),
     ] {
         assert!(get(&path).contains(removed), "{path}");
@@ -28,7 +28,10 @@ fn new_api_versions_change_only_for_their_clients() {
         assert!(current.len() > 100 && !current.contains(removed), "{path}: {current}");
     }
 
+    assert!(get("/v1.54/system/df").contains("\"LayersSize\""));
+
     for (path, added) in [
+        ("/containers/json", r#""Health":{"Status":"none","FailingStreak":0}"#),
         ("/containers/web/stats?stream=0&one-shot=1", r#""os_type":"linux""#),
         // The network and broadcast addresses, the gateway and the container.
         ("/networks/bridge", r#""IPsInUse":4,"#),

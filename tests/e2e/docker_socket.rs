@@ -81,7 +81,7 @@ fn socket_access_follows_service_and_cluster_settings() {
             "{response}"
         );
     }
-    cluster.shell("m1", "swarmctl update --default-docker-socket off").ok();
+    cluster.shell("m1", "swarmctl cluster update --default-docker-socket off").ok();
     cluster.create_idle("none", MOUNT_FLAGS);
     cluster.wait_task_error("m1", "none", "--docker-socket off");
     cluster.create_idle("all", &format!("{MOUNT_FLAGS} --docker-socket full"));

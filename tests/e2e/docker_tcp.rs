@@ -158,7 +158,7 @@ fn client_keeps_working_after_root_ca_rotation() {
     clients.create_client("admin", "--role admin");
     clients.wait_served("m1", "admin");
     for _ in 0..2 {
-        let rotated = clients.cluster.ctl("m1", &["ca", "--rotate", "--quiet"]);
+        let rotated = clients.cluster.ctl("m1", &["cluster", "ca", "--rotate", "--quiet"]);
         assert!(rotated.stderr.contains("still trust the previous root CA"), "{rotated:?}");
         rotated.ok();
         clients.wait_served("m1", "admin");

@@ -96,6 +96,16 @@ fn installation_page() {
 }
 
 #[test]
+#[ignore = "needs root, runsc"]
+fn runtimes_page() {
+    let (_config, cluster) = crate::runtimes::node_with_gvisor();
+
+    let output = run("docs/how-to/runtimes.md", &cluster);
+
+    assert_contains(&output, &["Starting gVisor"]);
+}
+
+#[test]
 #[ignore = "needs root, sops"]
 fn service_pages() {
     let cluster = Cluster::with_busybox(1, 1);
@@ -258,6 +268,7 @@ fn network_pages() {
         });
         assert_contains(&run("docs/how-to/lan-networks.md", &cluster), &["inet 192.0.2."]);
     });
+    run("docs/how-to/fast-path.md", &cluster);
 }
 
 #[test]
@@ -280,6 +291,7 @@ fn client_and_access_pages() {
     assert_contains(&run("docs/how-to/audit.md", &cluster), &["create_api_client"]);
 
     assert_contains(&run("docs/how-to/web-ui.md", &cluster), &["http://"]);
+    assert_contains(&run("docs/how-to/sign-in.md", &cluster), &["/login/invitation#", "invited"]);
     run("docs/how-to/configuration.md", &cluster);
     assert_contains(&run("docs/how-to/upgrade.md", &cluster), &["Cluster version"]);
     run("docs/how-to/notifications.md", &cluster);

@@ -53,7 +53,7 @@ fn doctor_probes_from_every_node_and_reports_faults() {
     wait_for_problem(
         &cluster,
         "m1",
-        &["service homeless: 0 of 1 tasks running", "explain homeless"],
+        &["service homeless: 0 of 1 tasks running", "doctor homeless"],
     );
     cluster.shell("m1", "swarmctl service rm homeless").ok();
     cluster.lab().disconnect("w1").unwrap();

@@ -59,7 +59,7 @@ fn traffic_is_encrypted_across_joins_rotations_and_crashes() {
     let cluster = Cluster::unjoined(3);
     cluster.ctl("m1", &["init"]).ok();
     cluster.load_busybox("m1");
-    let token = cluster.ctl("m1", &["join-token", "-q", "worker"]).ok();
+    let token = cluster.ctl("m1", &["cluster", "join-token", "-q", "worker"]).ok();
     let join = |node: &str| {
         let manager = format!("{}:2377", cluster.address("m1"));
         cluster.ctl(node, &["join", "--token", &token, &manager]).ok();

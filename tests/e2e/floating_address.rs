@@ -29,12 +29,14 @@ fn address_moves_on_failure_and_drain() {
     cluster.create_web("web", "--publish 8080:80 --constraint node.role==manager");
     cluster.shell("m1", "swarmctl node update --label-add swarm.floating-address=false m1").ok();
 
-    let taken = format!("swarmctl update --floating-address {}", cluster.address("w1"));
+    let taken = format!("swarmctl cluster update --floating-address {}", cluster.address("w1"));
     assert!(cluster.shell("m1", &taken).failure().contains("is the address of node w1"));
 
     let address = lab.subnet().hosts().nth(199).unwrap().to_string();
     let foreign = "203.0.113.9";
-    cluster.shell("m1", &format!("swarmctl update --floating-address {address},{foreign}")).ok();
+    cluster
+        .shell("m1", &format!("swarmctl cluster update --floating-address {address},{foreign}"))
+        .ok();
     let first = wait_for_holder(&cluster, &address, "m1");
     eventually("doctor reports the address outside the subnet", || {
         let report = cluster.shell("m1", "swarmctl doctor").stdout;
@@ -64,7 +66,7 @@ fn address_moves_on_failure_and_drain() {
 
     lab.start("m1").unwrap();
     eventually("the setting is removed", || {
-        let outcome = cluster.shell("m1", "swarmctl update --floating-address none");
+        let outcome = cluster.shell("m1", "swarmctl cluster update --floating-address none");
         let holders = holders(&cluster, &address);
         if holders.is_empty() { Ok(()) } else { Err(format!("{holders:?} {outcome:?}")) }
     });

@@ -20,7 +20,7 @@ fn privileged_services_work_unless_cluster_forbids_them() {
         "test -c /dev/mine && test -t 0 < /proc/1/fd/0; grep -q 'CapEff.*ffff' /proc/self/status",
     )
     .ok();
-    cluster.shell("m1", "swarmctl update --allow-privileged=false").ok();
+    cluster.shell("m1", "swarmctl cluster update --allow-privileged=false").ok();
     let outcome = cluster.shell("m1", &format!("{create} --name other busybox true"));
     assert!(outcome.stderr.contains("not allowed in this cluster"), "{outcome:#?}");
     outcome.failure();

@@ -2,6 +2,6 @@
 
 mod availability;
 mod canary;
-mod certificates;
+pub mod certificates;
 mod routes;
 mod traefik;

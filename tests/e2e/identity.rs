@@ -15,7 +15,8 @@ const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// Returns the root CA certificate that the managers distribute to nodes.
 fn cluster_root(cluster: &Cluster, node: &str) -> Root {
-    Root::from_pem(&cluster.ctl(node, &["ca"]).ok(), None).expect("invalid root certificate")
+    Root::from_pem(&cluster.ctl(node, &["cluster", "ca"]).ok(), None)
+        .expect("invalid root certificate")
 }
 
 fn node_statuses(cluster: &Cluster, node: &str) -> Vec<String> {
@@ -97,7 +98,7 @@ impl Drop for RunningCommand {
 fn root_rotation_keeps_tasks_and_changes_tokens() {
     let cluster = Cluster::unjoined(5);
     cluster.ctl("m1", &["init"]).ok();
-    let token = |role: &str| cluster.ctl("m1", &["join-token", "-q", role]).ok();
+    let token = |role: &str| cluster.ctl("m1", &["cluster", "join-token", "-q", role]).ok();
     let join = |host: &str, token: &str| {
         cluster.ctl(host, &["join", "--token", token, &cluster.address("m1")])
     };
@@ -112,7 +113,7 @@ fn root_rotation_keeps_tasks_and_changes_tokens() {
     let containers = cluster.container_pids();
     let (old_root, old_token) = (cluster_root(&cluster, "m1"), token("worker"));
 
-    let output = cluster.ctl("m2", &["ca", "--rotate"]).ok();
+    let output = cluster.ctl("m2", &["cluster", "ca", "--rotate"]).ok();
     let new_root = cluster_root(&cluster, "m3");
     assert_ne!(new_root.digest(), old_root.digest());
     for line in [
@@ -146,7 +147,7 @@ fn rotation_waits_until_down_node_returns_or_is_removed() {
     let old_root = cluster_root(&cluster, "m1");
     cluster.lab().kill("w1").expect("failed to kill daemon");
     wait_status(&cluster, "m1", "w1 Down");
-    let mut rotation = RunningCommand::start(&cluster, "m1", &["ca", "--rotate"]);
+    let mut rotation = RunningCommand::start(&cluster, "m1", &["cluster", "ca", "--rotate"]);
     rotation.wait_output("rotated TLS certificates:  2/3 nodes");
     rotation.wait_output("waiting for: w1 (down)");
     assert_eq!(
@@ -161,14 +162,15 @@ fn rotation_waits_until_down_node_returns_or_is_removed() {
 
     cluster.lab().kill("w2").expect("failed to kill daemon");
     wait_status(&cluster, "m1", "w2 Down");
-    assert_eq!(cluster.ctl("m1", &["ca", "--rotate", "--detach"]).ok(), "");
+    assert_eq!(cluster.ctl("m1", &["cluster", "ca", "--rotate", "--detach"]).ok(), "");
     // Start another rotation before this one completes, and then one more to a custom root. The
     // last rotation takes precedence.
-    assert_eq!(cluster.ctl("m1", &["ca", "--rotate", "-d"]).ok(), "");
+    assert_eq!(cluster.ctl("m1", &["cluster", "ca", "--rotate", "-d"]).ok(), "");
     let custom_root =
         Root::generate("mine", SystemTime::now()).expect("failed to generate root CA");
     let (_dir, certificate, key) = write_root_files(&custom_root);
-    let rotate_to_custom = ["ca", "--rotate", "--ca-cert", &certificate, "--ca-key", &key];
+    let rotate_to_custom =
+        ["cluster", "ca", "--rotate", "--ca-cert", &certificate, "--ca-key", &key];
     assert_eq!(cluster.ctl("m1", &[&rotate_to_custom[..], &["-d"]].concat()).ok(), "");
     assert_eq!(cluster_root(&cluster, "m1").digest(), second_root.digest());
     cluster.ctl("m1", &["node", "rm", "w2"]).ok();
@@ -199,7 +201,7 @@ fn nodes_renew_expired_certificates_with_their_keys() {
     let custom_root =
         Root::generate("mine", SystemTime::now() - DAY * 200).expect("failed to generate root CA");
     let (_dir, certificate, key) = write_root_files(&custom_root);
-    let rotate = ["ca", "--rotate", "-q", "--ca-cert", &certificate, "--ca-key", &key];
+    let rotate = ["cluster", "ca", "--rotate", "-q", "--ca-cert", &certificate, "--ca-key", &key];
     assert_eq!(cluster.ctl("m1", &rotate).ok(), "");
     for (host, role) in [("w1", NodeRole::Worker), ("m1", NodeRole::Manager)] {
         cluster.lab().kill(host).expect("failed to kill daemon");
@@ -269,17 +271,18 @@ fn rejects_invalid_ca_with_one_line_error() {
         (vec!["--external-ca", "protocol=cfssl,url=x"], "--external-ca is not supported yet"),
         (vec!["--cert-expiry", "59m"], "minimum certificate expiry time is: 1h0m0s"),
     ] {
-        let error = cluster.ctl("m1", &[&["ca", "--rotate"], &args[..]].concat()).failure();
+        let error =
+            cluster.ctl("m1", &[&["cluster", "ca", "--rotate"], &args[..]].concat()).failure();
         assert!(error.contains(expected), "{args:?}: {error}");
         assert!(!error.contains("PRIVATE"), "{error}");
     }
-    let error = cluster.ctl("m1", &["ca", "--quiet"]).failure();
+    let error = cluster.ctl("m1", &["cluster", "ca", "--quiet"]).failure();
     assert!(error.contains("`--quiet` flag requires the `--rotate` flag"), "{error}");
     let before = cluster_root(&cluster, "m1").digest();
     assert_eq!(cluster_root(&cluster, "m1").digest(), before, "no rotation should have started");
     for (expiry, expected) in [("59m", "1h0m0s"), ("90000h", "maximum: 87600h0m0s")] {
-        let error = cluster.ctl("m1", &["update", "--cert-expiry", expiry]).failure();
+        let error = cluster.ctl("m1", &["cluster", "update", "--cert-expiry", expiry]).failure();
         assert!(error.contains(expected), "{error}");
     }
-    cluster.ctl("m1", &["update", "--cert-expiry", "1h"]).ok();
+    cluster.ctl("m1", &["cluster", "update", "--cert-expiry", "1h"]).ok();
 }

@@ -100,7 +100,7 @@ fn stack_respects_dependencies_on_deploy_and_update() {
     assert_ne!(failed.code, Some(0), "{failed:?}");
     assert!(failed.stderr.contains("shop_app: dependency shop_migrate failed"), "{failed:?}");
     assert_eq!(app("m1").task, before, "the running task should be untouched");
-    let versions = "swarmctl service history --format '{{.Version}} {{.Changed}}' shop_app";
+    let versions = "swarmctl service history --format '{{.Revision}} {{.Changed}}' shop_app";
     assert_eq!(cluster.shell("m1", versions).ok(), "3 Env\n2 Env\n1");
     cluster.shell("m1", "swarmctl service rollback --to 1 shop_app").ok();
     assert_eq!(release(), "RELEASE=1");

@@ -250,7 +250,7 @@ fn tasks_and_standalone_containers_share_default_bridge() {
     assert_eq!(expected.len(), 5, "addresses should be unique");
     // Standalone containers keep the shared network and DNS server when the node leaves the
     // cluster.
-    shell("swarmctl leave --force").ok();
+    shell("swarmctl cluster leave --force").ok();
     shell(&format!("swarmctl exec box {}", ping(&bridge_address("later")))).ok();
     assert_eq!(cluster.find_pid("m1", "swarmd-dns"), Ok(dns_server));
 }

@@ -172,7 +172,7 @@ fn installs_plugin_on_all_nodes() {
     let ctl = |line: &str| cluster.ctl("m1", &line.split(' ').collect::<Vec<_>>());
 
     // Changes of the plugins must not wait for the next periodic heartbeat.
-    ctl("update --dispatcher-heartbeat 10m").ok();
+    ctl("cluster update --dispatcher-heartbeat 10m").ok();
 
     let error = multiline_error(ctl(&format!("plugin install --all-nodes {remote}")));
     assert!(error.contains("capabilities: [CAP_SYS_ADMIN]"), "{error}");

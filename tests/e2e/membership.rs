@@ -60,8 +60,8 @@ fn rejects_membership_changes_that_lose_quorum() {
         (other, &["node", "demote", other]),
         (other, &["node", "demote", &leader]),
         (&leader, &["node", "update", "--role", "worker", other]),
-        (other, &["leave"]),
-        (&leader, &["leave"]),
+        (other, &["cluster", "leave"]),
+        (&leader, &["cluster", "leave"]),
     ] {
         let error = cluster.ctl(node, args).failure();
         assert!(error.contains(QUORUM_LOSS_MESSAGE), "{node}: {args:?}: {error}");
@@ -88,7 +88,7 @@ fn demoted_manager_can_leave_immediately() {
     let leader = cluster.leader("m1").expect("cluster should have a leader");
     let other = if leader == "m3" { "m2" } else { "m3" };
     cluster.ctl(&leader, &["node", "demote", other]).ok();
-    assert_eq!(cluster.ctl(other, &["leave"]).ok(), "Node left the swarm.");
+    assert_eq!(cluster.ctl(other, &["cluster", "leave"]).ok(), "Node left the swarm.");
     wait_exact_managers(&cluster, &leader, 2);
 }
 
@@ -103,7 +103,7 @@ fn forced_leave_reports_quorum_loss_and_missing_managers() {
     };
     cluster.lab().kill(down).expect("failed to kill daemon");
     wait_unreachable(&cluster, &leader, down);
-    let outcome = cluster.ctl(other, &["leave", "--force"]);
+    let outcome = cluster.ctl(other, &["cluster", "leave", "--force"]);
     assert_eq!(outcome.code, Some(0), "{outcome:?}");
     assert!(
         outcome.stderr.contains("the swarm has lost its quorum: 1 of 3 managers"),
@@ -263,7 +263,7 @@ fn manager_recovers_from_lost_raft_log() {
 fn spare_node_replaces_unreachable_manager() {
     let cluster = Cluster::new(3, 2);
     cluster.ctl("m1", &["node", "update", "--label-add", "swarm.spare-manager=true", "w2"]).ok();
-    cluster.ctl("m1", &["update", "--spare-managers", "3", "--spare-after", "10s"]).ok();
+    cluster.ctl("m1", &["cluster", "update", "--spare-managers", "3", "--spare-after", "10s"]).ok();
     let leader = cluster.leader("m1").expect("cluster should have a leader");
     let down = ["m1", "m2", "m3"]
         .into_iter()

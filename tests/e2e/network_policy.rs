@@ -1,5 +1,5 @@
 //! Network policies on a real cluster: the measured reachability equals that of an independent model
-//! on every path, and `network flows`, `explain` and `doctor` agree with it.
+//! on every path, and `network flows` and `doctor` agree with it.
 
 mod model;
 mod probe;
@@ -25,7 +25,7 @@ const ROUNDS_VAR: &str = "SWARM_POLICY_ROUNDS";
 const SEED_VAR: &str = "SWARM_POLICY_SEED";
 /// One round for each way in which a policy takes effect.
 const DEFAULT_ROUNDS: u64 = 3;
-/// Number of probes per round that are compared with the verdict of `explain`.
+/// Number of probes per round that are compared with the verdict of `doctor --to`.
 const EXPLAINED_PROBES: usize = 6;
 
 #[test]
@@ -195,7 +195,7 @@ impl Run {
 
         for _ in 0..EXPLAINED_PROBES {
             let (arguments, probe) = cases.choose(random).unwrap();
-            let output = self.testbed.ctl(&format!("explain {arguments}")).ok();
+            let output = self.testbed.ctl(&format!("doctor {arguments}")).ok();
             let is_allowed = expect(&[policies], &probe.hops) == Some(true);
             assert_eq!(output.starts_with("allowed"), is_allowed, "{arguments}: {output}");
         }
@@ -298,7 +298,7 @@ fn suggested_policy_allows_only_what_was_observed(run: &Run) {
         if is_complete { Ok(()) } else { Err(format!("{listed:#?}")) }
     });
 
-    let explained = testbed.ctl("explain ops_agent --to shop_web --port 7301").ok();
+    let explained = testbed.ctl("doctor ops_agent --to shop_web --port 7301").ok();
     let remedy = "add \"service=ops_agent,port=7301\" to x-allow.ingress of shop_web";
     assert!(explained.starts_with("blocked") && explained.ends_with(remedy), "{explained}");
 

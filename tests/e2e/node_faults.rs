@@ -56,10 +56,10 @@ fn volumes_that_have_moved_survive_a_revert_of_the_only_manager() {
     wait_for_output(&cluster, "m1", "swarmctl exec second cat /data/file", "written");
     wait_for_output(&cluster, "m1", "swarmctl doctor", "node w2 reports a newer copy");
 
-    let list_kept = "swarmctl volume copies first | grep -w kept";
+    let list_kept = "swarmctl volume copy ls first | grep -w kept";
     let listed = cluster.shell("m1", list_kept).ok();
     let kept = listed.split_whitespace().next().unwrap();
-    cluster.ctl("m1", &["volume", "promote", "--yes", "first", kept]).ok();
+    cluster.ctl("m1", &["volume", "copy", "promote", "--yes", "first", kept]).ok();
 
     wait_for_output(&cluster, "m1", "swarmctl exec first cat /data/file", "written");
     wait_for_output(&cluster, "m1", list_kept, " m1 ");
@@ -77,7 +77,7 @@ fn worker_that_a_reverted_manager_has_forgotten_is_reported() {
     let cluster = Cluster::unjoined(2);
     cluster.ctl("m1", &["init"]).ok();
     cluster.lab_command("snapshot", &["m1"]).ok();
-    let token = cluster.ctl("m1", &["join-token", "--quiet", "worker"]).ok();
+    let token = cluster.ctl("m1", &["cluster", "join-token", "--quiet", "worker"]).ok();
     cluster.ctl("m2", &["join", "--token", token.trim(), &cluster.address("m1")]).ok();
 
     cluster.lab_command("fault", &["revert-disk", "m1"]).ok();
@@ -127,10 +127,10 @@ fn database_survives_partition_and_clone_but_stops_on_reverted_disk() {
 
     // As a new node, the clone offers no competing copy of the volume.
     wait_for_output(&cluster, "clone", "swarmctl info", "is a clone");
-    cluster.ctl("clone", &["leave"]).ok();
-    let token = cluster.ctl("m1", &["join-token", "-q", "worker"]).ok();
+    cluster.ctl("clone", &["cluster", "leave"]).ok();
+    let token = cluster.ctl("m1", &["cluster", "join-token", "-q", "worker"]).ok();
     cluster.ctl("clone", &["join", "--token", &token, &cluster.address("m1")]).ok();
-    wait_for_output(&cluster, "m1", "swarmctl volume copies data", "unmanaged");
+    wait_for_output(&cluster, "m1", "swarmctl volume copy ls data", "unmanaged");
     assert_eq!(container_id(&cluster, "db.1"), original);
     cluster.lab_command("heal", &[]).ok();
 
@@ -143,10 +143,10 @@ fn database_survives_partition_and_clone_but_stops_on_reverted_disk() {
         });
     }
     cluster.lab_command("fault", &["revert-disk", "w1"]).ok();
-    wait_for_output(&cluster, "m1", "swarmctl doctor", "'swarmctl volume promote --node w1'");
+    wait_for_output(&cluster, "m1", "swarmctl doctor", "'swarmctl volume copy promote --node w1'");
     cluster.wait_running("m1", "db", 0);
 
-    cluster.ctl("m1", &["volume", "promote", "--yes", "--node", "w1"]).ok();
+    cluster.ctl("m1", &["volume", "copy", "promote", "--yes", "--node", "w1"]).ok();
     cluster.wait_running("m1", "db", 1);
 
     rejoined_node_keeps_its_volume(&cluster);
@@ -157,8 +157,8 @@ fn rejoined_node_keeps_its_volume(cluster: &Cluster) {
     cluster.ctl("m1", &["exec", "db.1", "sh", "-c", "echo before-leave > /data/file"]).ok();
     let old_id = cluster.ctl("m1", &["node", "inspect", "--format", "{{.ID}}", "w1"]).ok();
 
-    cluster.ctl("w1", &["leave"]).ok();
-    let token = cluster.ctl("m1", &["join-token", "-q", "worker"]).ok();
+    cluster.ctl("w1", &["cluster", "leave"]).ok();
+    let token = cluster.ctl("m1", &["cluster", "join-token", "-q", "worker"]).ok();
     cluster.ctl("w1", &["join", "--token", &token, &cluster.address("m1")]).ok();
 
     let remedy =
@@ -170,7 +170,7 @@ fn rejoined_node_keeps_its_volume(cluster: &Cluster) {
 
 fn removed_volume_survives_a_start_with_a_wrong_clock(cluster: &Cluster) {
     cluster.ctl("m1", &["service", "rm", "db"]).ok();
-    let remove = "swarmctl volume rm data; swarmctl volume copies data";
+    let remove = "swarmctl volume rm data; swarmctl volume copy ls data";
     wait_for_output(cluster, "m1", remove, "removed");
 
     // The copy is retained for one day, and the manager starts two days ahead.
@@ -178,11 +178,11 @@ fn removed_volume_survives_a_start_with_a_wrong_clock(cluster: &Cluster) {
     cluster.lab_command("fault", &["clock", "m1", "172800"]).ok();
     cluster.lab_command("start", &["m1"]).ok();
 
-    // A running task shows that the reconciler has made its first pass, which covers all volumes.
+    // A running task shows that the orchestrator has made its first pass, which covers all volumes.
     wait_for_output(cluster, "m1", "swarmctl node ls", "Leader");
     cluster.create_idle("later", "--constraint node.role==manager");
     cluster.wait_running("m1", "later", 1);
-    let copies = cluster.ctl("m1", &["volume", "copies", "data"]).ok();
+    let copies = cluster.ctl("m1", &["volume", "copy", "ls", "data"]).ok();
     assert!(copies.contains("removed"), "{copies}");
 }
 

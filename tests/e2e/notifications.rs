@@ -31,7 +31,7 @@ fn new_leader_delivers_queued_notifications_and_has_the_history() {
     for node in &others {
         eventually("the follower has copied the failure", || has_copied(&cluster, node, &task));
     }
-    let failures = cluster.shell("m2", "swarmctl service failures broken").ok();
+    let failures = cluster.shell("m2", "swarmctl doctor --since 168h broken").ok();
     assert!(failures.contains("non-zero exit (3)") && failures.contains("| last 42"), "{failures}");
 
     cluster.lab_command("kill", &[&leader]).ok();
@@ -50,7 +50,7 @@ fn new_leader_delivers_queued_notifications_and_has_the_history() {
     cluster.shell(others[0], "swarmctl notification test ops && swarmctl notification rm ops").ok();
 
     cluster.shell(others[0], "swarmctl service rm broken").ok();
-    let after = cluster.shell(others[0], "swarmctl service failures broken");
+    let after = cluster.shell(others[0], "swarmctl doctor --since 168h broken");
     assert!(after.stderr.contains("the leader has changed"), "{}", after.stderr);
     assert_eq!(after.ok(), failures);
 

@@ -342,7 +342,7 @@ fn followed_stack_uses_a_private_registry_and_reports_a_failed_commit(f: &Fixtur
     // The automatic rollback has no commit, and the last commit has not changed the service.
     let commits = f.ctl("stack history --format '{{.Commit}}' blog").ok();
     let commits: Vec<&str> = commits.lines().collect();
-    let versions = f.ctl("service history --format '{{.Version}}:{{.Commit}}' blog_web").ok();
+    let versions = f.ctl("service history --format '{{.Revision}}:{{.Commit}}' blog_web").ok();
     assert_eq!(versions, format!("3:\n2:{}\n1:{}", commits[1], commits[2]));
     f.ctl("stack rm blog").ok();
 }
@@ -391,7 +391,7 @@ fn doctor_names_each_fault_once(f: &Fixture) {
     });
 
     assert!(f.ctl("doctor f_db").ok().starts_with("f_db: healthy"));
-    assert!(f.ctl("explain f_app").ok().contains("no such table"));
-    let explained = f.ctl("explain f").ok();
+    assert!(f.ctl("doctor f_app").stdout.contains("no such table"));
+    let explained = f.ctl("doctor f").stdout;
     assert!(explained.contains("revision 1: failed"), "{explained}");
 }

@@ -31,11 +31,11 @@ fn dry_run_predicts_placement_without_side_effects() {
                available for new tasks)";
     assert!(what_if.contains(reason), "{what_if}");
     assert_eq!(cluster.running_tasks("m1", "web").len(), 3);
-    let explanation = cluster.shell("m1", "swarmctl explain web").ok();
-    assert!(explanation.starts_with("3 tasks running\n"), "{explanation}");
+    let explanation = cluster.shell("m1", "swarmctl doctor web").stdout;
+    assert!(explanation.contains("\n3 tasks running\n"), "{explanation}");
     let limit_message = "No: max replicas per node limit reached (1)";
     assert_eq!(explanation.matches(limit_message).count(), 3, "{explanation}");
-    let unknown = cluster.shell("m1", "swarmctl explain nobody");
+    let unknown = cluster.shell("m1", "swarmctl doctor nobody");
     assert_eq!(
         (unknown.code, unknown.stderr.as_str()),
         (Some(1), "error: no such task, service or stack: nobody\n")

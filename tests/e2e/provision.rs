@@ -1,4 +1,4 @@
-//! `init USER@HOST`, `node add`, `node rm --uninstall` and `join-token --cloud-init`, against hosts
+//! `init USER@HOST`, `node add`, `node rm --uninstall` and `cluster join-token --cloud-init`, against hosts
 //! with a real sshd.
 
 use std::fs;
@@ -107,11 +107,11 @@ fn init_installs_local_binaries_with_sudo(hosts: &SshHosts) {
     assert!(output.contains("m1 is now a manager"), "{output}");
     assert_eq!(hosts.ctl("context show").ok(), "m1");
 
-    let key = hosts.ctl("unlock-key -q").ok();
+    let key = hosts.ctl("cluster unlock-key -q").ok();
     assert!(output.contains(&key), "{output}");
-    let new_key = hosts.ctl("unlock-key --rotate -q").ok();
-    assert_eq!(hosts.ctl("unlock-key -q").ok(), new_key);
-    hosts.ctl("update --autolock=false").ok();
+    let new_key = hosts.ctl("cluster unlock-key --rotate -q").ok();
+    assert_eq!(hosts.ctl("cluster unlock-key -q").ok(), new_key);
+    hosts.ctl("cluster update --autolock=false").ok();
 
     let repeated = init(flags);
     assert!(repeated.stderr.contains("the cluster options were not applied"), "{repeated:?}");
@@ -164,7 +164,7 @@ fn rerun_adds_hosts_once(hosts: &SshHosts) {
 }
 
 fn user_data_joins_with_single_use_token(hosts: &SshHosts) {
-    let user_data = hosts.ctl("join-token --cloud-init --single-use worker").ok();
+    let user_data = hosts.ctl("cluster join-token --cloud-init --single-use worker").ok();
     let script: Vec<&str> = user_data.lines().filter_map(|l| l.strip_prefix("      ")).collect();
     fs::write(hosts.path("join.sh"), script.join("\n")).expect("failed to write file");
     let boot = format!("cd {} && tree/install.sh && sh join.sh", hosts.path("").display());

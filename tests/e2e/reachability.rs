@@ -53,7 +53,7 @@ fn workers_behind_nat_can_be_managed_and_exchange_volumes() {
 fn failed_join_leaves_no_node_and_does_not_consume_its_token() {
     let cluster = Cluster::unjoined(2);
     cluster.ctl("m1", &["init"]).ok();
-    let token = cluster.ctl("m1", &["join-token", "-q", "--single-use", "worker"]).ok();
+    let token = cluster.ctl("m1", &["cluster", "join-token", "-q", "--single-use", "worker"]).ok();
     let join = ["join", "--token", &token, &cluster.address("m1")];
 
     // The node receives its certificate, and then cannot store it.
@@ -76,7 +76,7 @@ fn join_fails_if_the_new_manager_cannot_connect_to_another() {
     let cluster = Cluster::with_network(2, 0, &["--no-cluster", "--site=m1:nat"]);
     let private = cluster.local_address("m1");
     cluster.ctl("m1", &["init", "--advertise-addr", &private]).ok();
-    let token = cluster.ctl("m1", &["join-token", "-q", "manager"]).ok();
+    let token = cluster.ctl("m1", &["cluster", "join-token", "-q", "manager"]).ok();
 
     let error = cluster.ctl("m2", &["join", "--token", &token, &cluster.address("m1")]).failure();
     assert!(
@@ -98,7 +98,7 @@ fn managers_behind_nat_learn_their_public_addresses() {
     let mut cluster = Cluster::with_network(3, 2, &sites);
     cluster.ctl("m1", &["init"]).ok();
     let join = |node: &str, role: &str| {
-        let token = cluster.ctl("m1", &["join-token", "-q", "--single-use", role]).ok();
+        let token = cluster.ctl("m1", &["cluster", "join-token", "-q", "--single-use", role]).ok();
         cluster.ctl(node, &["join", "--token", &token, &cluster.address("m1")])
     };
 

@@ -303,8 +303,8 @@ fn snapshot_restores_on_empty_node_and_worker_reconnects() {
 fn volume_follows_a_node_that_joined_after_the_snapshot() {
     let cluster = Cluster::with_busybox(1, 2);
     let shell = |line: &str| cluster.shell("m1", line).ok();
-    let join = shell("swarmctl join-token worker | grep -o 'swarmctl join .*'");
-    cluster.ctl("w2", &["leave"]).ok();
+    let join = shell("swarmctl cluster join-token worker | grep -o 'swarmctl join .*'");
+    cluster.ctl("w2", &["cluster", "leave"]).ok();
     shell("swarmctl node rm --force w2");
     start_stateful(&cluster);
     shell("swarmctl service update -d --constraint-rm node.hostname==w1 db");
@@ -429,7 +429,8 @@ fn recovers_from_state_directory_and_keeps_backup() {
 #[ignore = "needs root"]
 fn automatic_snapshots_respect_retention_limit() {
     let cluster = Cluster::new(1, 0);
-    let flags = ["update", "--auto-snapshot-interval", "1s", "--auto-snapshot-keep", "2"];
+    let flags =
+        ["cluster", "update", "--auto-snapshot-interval", "1s", "--auto-snapshot-keep", "2"];
     assert_eq!(cluster.ctl("m1", &flags).ok(), "Swarm updated.");
     let list = || cluster.ctl("m1", &["cluster", "snapshot", "ls", "-q"]).ok();
     let mut seen = BTreeSet::new();
@@ -452,7 +453,7 @@ fn automatic_snapshots_respect_retention_limit() {
         let output = cluster.ctl("m1", &[&inspect[..], &[&newest]].concat());
         if output.stdout.contains("3 configs") { Ok(()) } else { Err(format!("{output:?}")) }
     });
-    let error = cluster.ctl("m1", &["update", "--auto-snapshot-keep", "0"]).failure();
+    let error = cluster.ctl("m1", &["cluster", "update", "--auto-snapshot-keep", "0"]).failure();
     assert!(error.contains("between 1 and 1000, got 0"), "{error}");
 }
 
@@ -469,7 +470,7 @@ fn data_key_rotation_preserves_state_and_containers() {
     populate(&cluster, 3);
     let hosts = ["m1", "m2", "m3"];
     let before = hosts.map(|node| data_keys(&cluster, node));
-    cluster.ctl("m2", &["update", "--rotate-data-keys"]).ok();
+    cluster.ctl("m2", &["cluster", "update", "--rotate-data-keys"]).ok();
     for (node, before) in hosts.iter().zip(&before) {
         eventually(&format!("{node} has only the new key"), || {
             let keys = data_keys(&cluster, node);

@@ -218,11 +218,9 @@ fn assert_commands_hide_marker(fixture: &Fixture, client: &str, service: &str, i
         assert!(!output.contains(MARKER), "{client}: {line}: {output}");
     }
 
-    // These commands fail if the service has a problem.
-    for command in ["doctor", "explain"] {
-        let outcome = fixture.ctl(client, &format!("{command} {service}"));
-        assert!(!format!("{outcome:?}").contains(MARKER), "{client}: {outcome:#?}");
-    }
+    // This command fails if the service has a problem.
+    let outcome = fixture.ctl(client, &format!("doctor {service}"));
+    assert!(!format!("{outcome:?}").contains(MARKER), "{client}: {outcome:#?}");
 
     for command in ["top", "diff"] {
         let error = fixture.ctl(client, &format!("container {command} {id}")).failure();

@@ -29,7 +29,7 @@ impl RemoteUser {
     }
 
     fn with_cluster(cluster: Cluster) -> Self {
-        cluster.ctl("m1", &["update", "--remote-api", "on"]).ok();
+        cluster.ctl("m1", &["cluster", "update", "--remote-api", "on"]).ok();
         Self { cluster, home: TempDir::new().expect("failed to create temp directory") }
     }
 
@@ -108,22 +108,26 @@ fn enforces_role_permissions() {
         ),
         ("run --rm busybox true", [false, false, true]),
         ("image ls", [true, true, true]),
-        ("join-token -q worker", [false, false, true]),
+        ("cluster join-token -q worker", [false, false, true]),
         ("node update --availability active m1", [false, false, true]),
-        ("update --remote-ui on", [false, false, true]),
+        ("cluster update --remote-ui on", [false, false, true]),
         ("client ls", [true, true, true]),
         ("stack policy inspect shop", [true, true, true]),
         ("stack policy set --allow port=5432 shop", [false, false, true]),
         ("client create --role admin more", [false, false, true]),
         // Only root on a node may change its cluster membership.
-        ("leave --force", [false, false, false]),
+        ("cluster leave --force", [false, false, false]),
         ("service rm shop_web", [false, true, false]),
     ];
     for (line, allowed) in cases {
         for (name, allowed) in ["viewer", "ops", "admin"].into_iter().zip(allowed) {
             // Skip the admin if the operator has already created or removed the object, because the
             // command would fail for that reason.
-            if name == "admin" && !allowed && line != "leave --force" && !line.contains("bind") {
+            if name == "admin"
+                && !allowed
+                && line != "cluster leave --force"
+                && !line.contains("bind")
+            {
                 continue;
             }
             let outcome = remote.ctl(name, line);

@@ -43,7 +43,7 @@ fn preemption_evicts_minimum_number_of_tasks() {
     cluster.create_idle("high", "--priority 10 --generic-resource ssd=1");
     cluster.wait_task_error("m1", "high", "no suitable node");
     assert_eq!(cluster.running_tasks("m1", "low").len(), 3);
-    cluster.shell("m1", "swarmctl update --preemption").ok();
+    cluster.shell("m1", "swarmctl cluster update --preemption").ok();
     cluster.wait_running("m1", "high", 1);
     let displaced = cluster.wait_task_error("m1", "low", "displaced by high.1, priority 10");
     assert_eq!(displaced.desired_state, "Shutdown");

@@ -15,7 +15,7 @@ const DAEMON_FLAGS: &str = "--docker-api-tcp 0.0.0.0:2376 --debug \
 const PLANT: &str = r#"set -e
 printf sentinel-secret | swarmctl secret create key -
 printf sentinel-config | swarmctl config create file -
-swarmctl update --log-export http://127.0.0.1:1 --log-export-header Authorization=sentinel-header
+swarmctl cluster update --log-export http://127.0.0.1:1 --log-export-header Authorization=sentinel-header
 create() { swarmctl service create -d --stop-signal KILL --restart-condition none "$@"; }
 create --name app --mode global --secret key --config file -e PASSWORD=sentinel-env \
     --label auth=sentinel-label --container-label auth=sentinel-container-label \
@@ -47,7 +47,7 @@ fn read_archive(path: &Path) -> (String, String) {
 /// cluster's keys.
 fn generated_secrets(cluster: &Cluster) -> Vec<String> {
     let token = |role: &str| {
-        let token = cluster.ctl("m1", &["join-token", "-q", role]).ok();
+        let token = cluster.ctl("m1", &["cluster", "join-token", "-q", role]).ok();
         token.rsplit('-').next().expect("token should have a secret").to_owned()
     };
     let pem = cluster.state_dir("m1").join("cluster/certificates/swarm-node.pem");

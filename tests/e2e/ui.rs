@@ -1,6 +1,7 @@
 //! Web UI tests, using raw HTTP requests and, if one is installed, a real browser.
 
 mod pages;
+mod sign_in;
 mod stacks;
 
 use std::io::{BufRead, BufReader, Read, Write};
@@ -128,7 +129,7 @@ fn login_link_is_single_use_and_csrf_is_rejected() {
         Err("403".into()),
         "link should be single-use"
     );
-    let map = ui.get("/");
+    let map = ui.get("/map");
     assert!(map.contains("aria-label=\"web.2, running\""), "{map}");
     assert!(ui.get("/service/web").contains("2/2"));
 
@@ -370,16 +371,28 @@ fn browser_deploys_and_drains_with_keyboard_only() {
 
 #[test]
 #[ignore = "needs root, browser, chromium"]
-fn browser_logs_in_with_client_context_file() {
+fn browser_deploys_debugs_rolls_back_and_restores_application() {
+    isolate_network();
+    let cluster = Cluster::with_busybox(1, 0);
+    let backups = TempDir::new().expect("failed to create temp directory");
+    let ui = WebUi::spawn(&mut cluster.ctl_command("m1", &["ui", "--no-open"]));
+    let directory = backups.path().display().to_string();
+    let args = [directory.as_str()];
+    run_script("application.py", "application", &ui.login_link, &args, |action| panic!("{action}"));
+}
+
+#[test]
+#[ignore = "needs root, browser, chromium"]
+fn browser_accepts_invitation_and_signs_in() {
     isolate_network();
     let cluster = Cluster::with_flags(1, 0, "--ui-addr 0.0.0.0:8443");
     let home = TempDir::new().expect("failed to create temp directory");
-    let create = "swarmctl client create --role viewer reader";
+    let create = "swarmctl user invite --role viewer reader > reader.link";
     Outcome::run(cluster.shell_command("m1", create).current_dir(home.path())).ok();
-    let file = home.path().join("reader.dockercontext").display().to_string();
+    let file = home.path().join("reader.link").display().to_string();
     let address = format!("https://{}:8443/", cluster.address("m1"));
     run_browser("login", &address, &[&file], |action| {
-        assert_eq!(action, "revoke-client");
-        cluster.ctl("m1", &["client", "revoke", "reader"]).ok();
+        assert_eq!(action, "remove-user");
+        cluster.ctl("m1", &["user", "rm", "reader"]).ok();
     });
 }

@@ -57,11 +57,11 @@ fn cluster_default_applies_when_userns_is_unset() {
         let output = cluster.shell("m1", "swarmctl info --format '{{.DefaultUserns}}'").ok();
         assert_eq!(output.trim(), default);
     };
-    cluster.shell("m1", "swarmctl update --default-userns host").ok();
+    cluster.shell("m1", "swarmctl cluster update --default-userns host").ok();
     assert_default("host");
     cluster.create_idle("old", "");
     cluster.wait_running("m1", "old", 1);
-    cluster.shell("m1", "swarmctl update --default-userns auto").ok();
+    cluster.shell("m1", "swarmctl cluster update --default-userns auto").ok();
     assert_default("auto");
     cluster.create_idle("new", "--replicas 2");
     cluster.create_idle("needy", "--cap-add SYS_TIME");

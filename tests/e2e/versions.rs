@@ -128,8 +128,8 @@ fn check_without_recorded_version(cluster: &Cluster, old: &Path, new: &Path, rem
         if status.starts_with("down") && status.contains(remedy) { Ok(()) } else { Err(status) }
     });
 
-    cluster.ctl("w1", &["leave", "--force"]).ok();
-    let token = cluster.ctl("m1", &["join-token", "--quiet", "worker"]).ok();
+    cluster.ctl("w1", &["cluster", "leave", "--force"]).ok();
+    let token = cluster.ctl("m1", &["cluster", "join-token", "--quiet", "worker"]).ok();
     let join = cluster.ctl("w1", &["join", "--token", token.trim(), &cluster.address("m1")]);
     assert_contains(&join.failure(), remedy);
 }

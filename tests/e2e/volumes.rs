@@ -5,7 +5,7 @@ mod database;
 mod moves;
 mod placement;
 mod planned;
-mod recipes;
+pub mod recipes;
 mod standby;
 
 use std::path::PathBuf;

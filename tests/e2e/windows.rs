@@ -66,7 +66,7 @@ fn host_commands_are_rejected(windows: &Windows) {
 }
 
 fn imports_context(cluster: &Cluster, windows: &Windows) {
-    cluster.ctl("m1", &["update", "--remote-api", "on"]).ok();
+    cluster.ctl("m1", &["cluster", "update", "--remote-api", "on"]).ok();
     let mut create = cluster.shell_command("m1", "swarmctl client create --role admin laptop");
     Outcome::run(create.current_dir(windows.path(""))).ok();
 

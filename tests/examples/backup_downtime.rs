@@ -55,7 +55,7 @@ fn create_service(cluster: &Cluster) -> PathBuf {
 fn measure(cluster: &Cluster, data: &Path, label: &str) {
     shell(data, "echo > alive");
     let start = Instant::now();
-    let output = cluster.ctl("m1", &["volume", "backup", "data"]).ok();
+    let output = cluster.ctl("m1", &["volume", "backup", "create", "data"]).ok();
     assert!(output.contains("consistency: stop"), "the filesystem has reflinks: {output}");
 
     println!("{label}\ts\t{:.2}", start.elapsed().as_secs_f64());

@@ -57,7 +57,7 @@ fn compare_backups(cluster: &Cluster, name: &str, label: &str, data: &Path, scra
         "RESTIC_PASSWORD=x RESTIC_REPOSITORY=repository {} -q --no-cache",
         binary("swarmd-restic").display()
     );
-    let backup = ["volume", "backup", name, "--before", "date > /data/dump"];
+    let backup = ["volume", "backup", "create", name, "--before", "date > /data/dump"];
     shell(scratch, &format!("{restic} init"));
 
     for kind in ["backup", "unchanged backup"] {

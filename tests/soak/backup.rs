@@ -20,7 +20,8 @@ pub fn create(run: &Run) -> Option<BTreeSet<u64>> {
     let node = database::current_node(run)?;
     run.log(&format!("backing up the volume on {node}"));
 
-    let start = || run.operate(Kind::Backup, |manager| run.ctl(manager, "volume backup pgdata"));
+    let start =
+        || run.operate(Kind::Backup, |manager| run.ctl(manager, "volume backup create pgdata"));
     run.outage(Cause::DatabaseDown, &node, start, || database::wait_available(run));
     run.log("the volume is backed up");
     Some(rows)

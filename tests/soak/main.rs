@@ -88,7 +88,7 @@ fn soak(run: &mut Run) {
     }
 
     // With the default interval, the Raft log would be compacted once or twice per hour.
-    run.ctl("m1", "update --snapshot-interval 1000").unwrap();
+    run.ctl("m1", "cluster update --snapshot-interval 1000").unwrap();
     let baseline = usage::measure_all(run);
 
     run.ctl("m1", "network create net").unwrap();

@@ -14,6 +14,7 @@ use swarm_lab::{Lab, Labs};
 use tempfile::TempDir;
 
 use crate::command::{Outcome, binary};
+use crate::fast_path::{self, Mode};
 use crate::image::busybox;
 use crate::panics;
 use crate::wait::eventually;
@@ -51,12 +52,25 @@ struct Options<'a> {
 }
 
 impl Options<'_> {
+    /// Returns the mode from the environment, unless the test chooses its binaries or its fast path.
+    fn fast_path_mode(&self) -> Option<Mode> {
+        let is_chosen = self.bin_dir.is_some() || self.daemon_flags.contains("--fast-path");
+        Mode::from_env().filter(|_| !is_chosen)
+    }
+
+    /// Returns the flags of the test and those of the mode, as words of a shell script.
+    fn all_daemon_flags(&self) -> String {
+        format!("{}{}", self.daemon_flags, self.fast_path_mode().map_or("", Mode::daemon_flags))
+    }
+
     /// Returns the topology to use if `lab_flags` do not describe the network.
     fn default_topology(&self) -> OsString {
         // A test that forms the cluster itself passes addresses.
         let has_workers = !self.no_cluster && self.workers > 0;
+        // The fast path does not cross NAT.
+        let has_nat = has_workers && self.fast_path_mode().is_none_or(|mode| mode == Mode::Off);
         std::env::var_os(TOPOLOGY_ENV)
-            .unwrap_or_else(|| if has_workers { "mixed" } else { "flat" }.into())
+            .unwrap_or_else(|| if has_nat { "mixed" } else { "flat" }.into())
     }
 }
 
@@ -139,8 +153,9 @@ impl Cluster {
         if options.no_cluster {
             up.arg("--no-cluster");
         }
-        if !options.daemon_flags.is_empty() {
-            up.arg("--swarmd").arg(write_wrapper(root.path(), options.daemon_flags));
+        let daemon_flags = options.all_daemon_flags();
+        if !daemon_flags.is_empty() {
+            up.arg("--swarmd").arg(write_wrapper(root.path(), &daemon_flags));
         }
         if let Some(bin_dir) = options.bin_dir {
             up.arg("--swarmd").arg(bin_dir.join("swarmd"));
@@ -155,7 +170,12 @@ impl Cluster {
             let _ = Labs::with_root(root.path()).remove(&name, &|_| {});
             panic!("{}\n{}{}", outcome.command_line, outcome.stdout, outcome.stderr);
         }
-        Self { name, root, lab: lab.expect("checked above") }
+        let cluster = Self { name, root, lab: lab.expect("checked above") };
+
+        if !options.no_cluster && options.fast_path_mode().is_some() {
+            cluster.ctl("m1", &["cluster", "update", "--inline-encryption"]).ok();
+        }
+        cluster
     }
 
     /// Like [`Self::new`], with the busybox image loaded on m1.
@@ -173,6 +193,7 @@ impl Cluster {
 
     /// Removes all services and user-defined networks, and waits until the containers are gone.
     pub fn clear(&self) {
+        fast_path::record_packets(self);
         self.shell("m1", "swarmctl service ls -q | xargs -r swarmctl service rm").ok();
         eventually("the containers are removed", || match self.shim_pids() {
             shims if shims.is_empty() => Ok(()),
@@ -361,6 +382,8 @@ impl Drop for Cluster {
         if std::thread::panicking() {
             self.print_logs();
             panics::print_first();
+        } else {
+            fast_path::record_packets(self);
         }
         if let Err(error) = Labs::with_root(self.root.path()).remove(&self.name, &|_| {}) {
             eprintln!("lab {}: {error}", self.name);

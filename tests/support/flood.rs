@@ -135,7 +135,7 @@ impl Flood {
 
     /// Sends unauthenticated join requests that are missing their last byte.
     pub fn start_anonymous(&self, cluster: &Cluster, node: &str) -> Arc<ResponseCounts> {
-        let token = cluster.ctl(node, &["join-token", "-q", "worker"]).ok();
+        let token = cluster.ctl(node, &["cluster", "join-token", "-q", "worker"]).ok();
         let token: JoinToken = token.parse().expect("invalid join token");
         let address = format!("{}:2377", cluster.address(node));
 

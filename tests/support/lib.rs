@@ -16,6 +16,7 @@ mod confinement;
 mod container;
 pub mod docker;
 mod external;
+mod fast_path;
 mod flood;
 mod git_server;
 mod http;

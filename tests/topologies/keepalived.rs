@@ -21,7 +21,7 @@ pub fn compare() {
     let cluster = Cluster::on_lan(1, 2);
     let [floating, vrrp] = [199, 200].map(|n| cluster.lab().subnet().hosts().nth(n).unwrap());
     ctl(&cluster, "m1", "node update --label-add swarm.floating-address=false m1");
-    ctl(&cluster, "m1", &format!("update --floating-address {floating}"));
+    ctl(&cluster, "m1", &format!("cluster update --floating-address {floating}"));
     let _peers = WORKERS.map(|node| start_keepalived(&cluster, node, vrrp));
 
     let mut ours = Vec::new();

@@ -46,9 +46,11 @@ usage: cargo xtask COMMAND
                      only what they need
   verify             Check formatting, lints, repository rules, links and all tests (as in CI)
   qualify [--force] [SUITE…]
-                     Run the slow suites on the release package, and record the results in
+                     Run the release gate or the named slow suites, and record the results in
                      docs/qualification.md; --force also runs those that have already passed
-  qualify --list     Print the names of the suites, as the output of a GitHub Actions step
+  qualify --list [COMMIT]
+                     Print the weekly jobs, or the suites whose subject has changed since COMMIT,
+                     as the output of a GitHub Actions step
   audit              Check the dependencies against the current security advisories
   fix                Apply formatting and lint fixes; does not run tests
   tidy               Check only the repository rules
@@ -103,6 +105,8 @@ usage: cargo xtask COMMAND
   vm upgrade [--bin-dir DIR] [--new-bin-dir DIR] [--pause]
                      Install two VMs with systemd from the apt repository, and upgrade them
                      under traffic, optionally to another build (slow; requires root)
+  vm fast-path [--bin-dir DIR] [--pause]
+                     Test the fast path on the virtio links of two VMs (slow; requires root)
   vm hosts [--bin-dir DIR] [--pause]
                      Test installation, ufw, reboots and power failures on two VMs with
                      systemd (slow; requires root); --pause waits after a failed check";

@@ -1,6 +1,7 @@
-//! `cargo xtask qualify [--force] [SUITE…]`: runs the suites that are too slow for CI, and records
-//! each result at once, so that an interrupted run can be resumed.
+//! `cargo xtask qualify [--force] [SUITE…]`: runs the suites that are too slow for CI, by default
+//! those of the release gate. It records each result at once, so that an interrupted run can be resumed.
 //!
+//! - [`plan`]: the gate, and when the other suites run.
 //! - [`suite`]: the suites and the package that they test.
 //! - [`baseline`]: the earlier version with which the benchmarks compare it.
 //! - [`sources`]: the commit to which a result belongs.
@@ -8,6 +9,7 @@
 
 mod baseline;
 mod page;
+mod plan;
 mod sources;
 mod suite;
 #[cfg(test)]
@@ -41,27 +43,38 @@ impl Options {
         for arg in args {
             if arg == "--force" {
                 options.force = true;
-            } else if let Some(suite) = SUITES.iter().find(|suite| suite.name == arg.as_str()) {
-                options.suites.push(suite);
+            } else if arg == plan::GATE {
+                options.suites.extend(gate()?);
             } else {
-                let names: Vec<&str> = SUITES.iter().map(|suite| suite.name).collect();
-                bail!("expected --force or any of {}, but got {arg}", names.join(", "));
+                options.suites.push(find_suite(arg)?);
             }
         }
 
         if options.suites.is_empty() {
-            options.suites.extend(SUITES);
+            options.suites = gate()?;
         }
         Ok(options)
     }
 }
 
-/// Runs the named suites, or all. Fails if any of them fails, or if the sources are not committed.
-pub fn run(args: &[String]) -> Result<()> {
-    if args == ["--list"] {
+fn gate() -> Result<Vec<&'static Suite>> {
+    plan::GATE_SUITES.iter().map(|name| find_suite(name)).collect()
+}
+
+fn find_suite(name: &str) -> Result<&'static Suite> {
+    let Some(suite) = SUITES.iter().find(|suite| suite.name == name) else {
         let names: Vec<&str> = SUITES.iter().map(|suite| suite.name).collect();
-        println!("suites={}", serde_json::to_string(&names)?);
-        return Ok(());
+        bail!("expected --force, {} or any of {}, but got {name}", plan::GATE, names.join(", "));
+    };
+    Ok(suite)
+}
+
+/// Runs the named suites, or the gate. Fails if a suite fails, or if the sources are not committed.
+pub fn run(args: &[String]) -> Result<()> {
+    if let [flag, rest @ ..] = args
+        && flag == "--list"
+    {
+        return print_jobs(rest);
     }
 
     let options = Options::parse(args)?;
@@ -70,6 +83,17 @@ pub fn run(args: &[String]) -> Result<()> {
 
     let release = Release::default();
     qualify(&workspace::root(), &options, |suite, seed| (suite.run)(&release, seed))
+}
+
+/// Prints the jobs of the workflow, in the format of `$GITHUB_OUTPUT`.
+fn print_jobs(args: &[String]) -> Result<()> {
+    let names = match args {
+        [] => plan::weekly(),
+        [commit] => plan::changed_since(&workspace::root(), commit)?,
+        _ => bail!("usage: cargo xtask qualify --list [COMMIT]"),
+    };
+    println!("suites={}", serde_json::to_string(&names)?);
+    Ok(())
 }
 
 /// Calls `run_suite` with a new seed for each pending suite of the repository at `root`.
@@ -121,6 +145,7 @@ fn qualify(
     }
 
     ensure!(failed.is_empty(), "failed suites: {}", failed.join(", "));
+    println!("qualify: all selected suites have passed at {}", sources.commit);
     Ok(())
 }
 

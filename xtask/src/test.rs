@@ -10,7 +10,8 @@ mod selection;
 
 use std::collections::BTreeSet;
 use std::ops::Range;
-use std::thread;
+use std::path::{Path, PathBuf};
+use std::{fs, thread};
 
 use anyhow::{Context, Result, anyhow, ensure};
 
@@ -24,6 +25,8 @@ use crate::workspace::{self, Metadata, cargo};
 /// Environment variable that specifies the binary directory for end-to-end tests.
 const BIN_DIR_VAR: &str = "SWARM_BIN_DIR";
 const SEED_VAR: &str = "PROPTEST_RNG_SEED";
+/// The programs that end-to-end tests run, but that a release does not contain.
+const TEST_PROGRAMS: [&str; 2] = ["demo-web", "xtask"];
 /// The report with each test's duration, relative to the repository; see `.config/nextest.toml`.
 const REPORT_PATH: &str = "target/nextest/default/junit.xml";
 
@@ -31,6 +34,28 @@ const REPORT_PATH: &str = "target/nextest/default/junit.xml";
 pub fn run(args: &[String]) -> Result<()> {
     let run = TestRun::new(Compiler::Rustc, Scope::parse(args)?)?;
     concurrently(|| run.build(), || run.install())?;
+    run.execute()
+}
+
+/// Runs the end-to-end tests of `--all` against the binaries in `release_dir`.
+pub fn run_end_to_end(release_dir: &Path) -> Result<()> {
+    let mut run = TestRun::new(Compiler::Rustc, Scope::EndToEnd)?;
+    concurrently(|| run.build(), || run.install())?;
+
+    // The tests look for all programs in one directory, and the daemon for its helpers next to
+    // its own file, so symbolic links would not do.
+    let bin_dir = run.metadata.target_dir.join("qualify/e2e");
+    workspace::create_empty_dir(&bin_dir)?;
+    for entry in fs::read_dir(release_dir)? {
+        let entry = entry?;
+        fs::copy(entry.path(), bin_dir.join(entry.file_name()))?;
+    }
+    for name in TEST_PROGRAMS {
+        fs::copy(run.bin_dir.join(name), bin_dir.join(name))
+            .with_context(|| format!("failed to copy {name}"))?;
+    }
+
+    run.bin_dir = bin_dir;
     run.execute()
 }
 
@@ -79,6 +104,8 @@ pub struct TestRun<'a> {
     scope: Scope<'a>,
     metadata: Metadata,
     selection: Selection,
+    /// The directory of the binaries under test.
+    bin_dir: PathBuf,
     /// Replaces the seed of the property tests in `.cargo/config.toml`.
     seed: Option<u64>,
 }
@@ -95,7 +122,8 @@ impl<'a> TestRun<'a> {
             "some of these tests create namespaces, mounts and cgroups: run this command as root, \
              or use cargo test to skip them"
         );
-        Ok(Self { compiler, scope, metadata, selection, seed: None })
+        let bin_dir = metadata.target_dir.join("debug");
+        Ok(Self { compiler, scope, metadata, selection, bin_dir, seed: None })
     }
 
     /// Installs the test runner and the tools of the selected tests.
@@ -130,7 +158,7 @@ impl<'a> TestRun<'a> {
     /// Runs the tests, after [`Self::build`] and [`Self::install`].
     pub fn execute(&self) -> Result<()> {
         let mut nextest = self.compiler.configure(cargo_tools::NEXTEST.command());
-        nextest.env(BIN_DIR_VAR, self.metadata.target_dir.join("debug"));
+        nextest.env(BIN_DIR_VAR, &self.bin_dir);
         if let Some(seed) = self.seed {
             // The seed reproduces a failure. A regression file would modify the sources.
             nextest.env(SEED_VAR, seed.to_string());
@@ -138,7 +166,7 @@ impl<'a> TestRun<'a> {
         }
 
         nextest.args(["run", "--locked", "--run-ignored=all"]);
-        if let Scope::Matching(_) = self.scope {
+        if matches!(self.scope, Scope::EndToEnd | Scope::Matching(_)) {
             nextest.args(&self.selection.cargo_flags);
         }
         if self.selection.needs_root {

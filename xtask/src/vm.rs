@@ -44,6 +44,7 @@ pub fn run(names: &[String]) -> Result<()> {
     match names {
         [name, args @ ..] if name == hosts::SUITE => hosts::run(args),
         [name, args @ ..] if name == hosts::e2e::SUITE => hosts::e2e::run(args),
+        [name, args @ ..] if name == hosts::fast_path::SUITE => hosts::fast_path::run(args),
         [name, args @ ..] if name == hosts::upgrade::SUITE => hosts::upgrade::run(args),
         _ => {
             let suites = select_suites(names)?;
@@ -100,8 +101,14 @@ fn select_suites(names: &[String]) -> Result<Vec<&str>> {
     let is_known = |name: &str| name == SMOKE_SUITE || FULL_SUITES.contains(&name);
     if let Some(name) = names.iter().find(|name| !is_known(name)) {
         let full = FULL_SUITES.join(", ");
-        let alone =
-            [arm64::SUITE, hosts::e2e::SUITE, hosts::SUITE, hosts::upgrade::SUITE].join(", ");
+        let alone = [
+            arm64::SUITE,
+            hosts::e2e::SUITE,
+            hosts::fast_path::SUITE,
+            hosts::SUITE,
+            hosts::upgrade::SUITE,
+        ]
+        .join(", ");
         bail!("unknown suite {name:?}: expected any of {SMOKE_SUITE}, {full}, or one of {alone}");
     }
     Ok(names)

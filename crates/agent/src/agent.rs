@@ -33,6 +33,7 @@ use crate::logs;
 use crate::machine::LocalMachine;
 use crate::networks::assignment_cache::AssignmentCache;
 use crate::networks::drain::DrainWaiter;
+use crate::networks::inline_encryption;
 use crate::networks::{Networks, NetworksConfig};
 use crate::session::{self, SessionConfig};
 use crate::session_state::SessionState;
@@ -235,6 +236,9 @@ impl Agent {
         let stamps = machine.clone().advance_stamp(session.clone(), status_queue.clone());
         actors
             .spawn("disk stamp", cancel.child_token().run_until_cancelled_owned(stamps).map(drop));
+        let setting = inline_encryption::follow_setting(config.net.clone(), session.clone());
+        let setting = cancel.child_token().run_until_cancelled_owned(setting);
+        actors.spawn("inline encryption", setting.map(drop));
         actors.spawn_http_proxy(&doctor, &cancel);
         let usage = actors.spawn_monitors(&config, &session, &cancel);
 

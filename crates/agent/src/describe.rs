@@ -133,6 +133,8 @@ impl NodeInfo {
                 version: swarm_api::version::binary().into(),
                 labels: self.engine_labels.borrow().clone(),
                 plugins: plugins(&self.plugins.volume_drivers()),
+                // Set by the executor.
+                runtimes: Vec::new(),
             }),
             data_path_addr: self.data_path_addr.clone(),
             public_addr: self.public_addr.map(|ip| ip.to_string()).unwrap_or_default(),

@@ -1,13 +1,13 @@
 //! The agent's part of a host shutdown: notifies the managers, stops tasks after removing them from
-//! load balancing, and waits for the last standby passes. A stop of only the daemon needs just the
-//! notification. Every wait for the managers is bounded, because they may be shutting down too.
+//! load balancing, and waits for the last standby refreshes. A stop of only the daemon needs just
+//! the notification. Every wait for the managers is bounded, because they may be shutting down too.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_api::id::{Id, IdBuf};
-use swarm_api::{LastPass, Node, Task};
+use swarm_api::{LastRefresh, Node, Task};
 use swarm_engine::ContainerState;
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -22,8 +22,8 @@ use crate::tasks::status_queue::StatusQueue;
 const SERVICE_NAME_LABEL: &str = "com.docker.swarm.service.name";
 /// Maximum time to wait for the managers. Long enough to elect and discover a new leader.
 const MANAGER_TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum time for which the last standby passes delay a shutdown.
-const LAST_PASS_TIMEOUT: Duration = Duration::from_secs(5 * 60);
+/// Maximum time for which the last standby refreshes delay a shutdown.
+const LAST_REFRESH_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
 /// Handle for stopping the node's tasks. Clones share state.
 #[derive(Clone)]
@@ -67,7 +67,7 @@ impl HostShutdown {
     /// Tells the managers that the daemon stops on request, so that they do not fail over the node's
     /// volumes. Returns at once if no volume has a standby copy, or if the host is shutting down.
     pub async fn announce_daemon_stop(&self) {
-        if self.announced.is_cancelled() || self.last_passes().is_empty() {
+        if self.announced.is_cancelled() || self.last_refreshes().is_empty() {
             return;
         }
 
@@ -104,16 +104,17 @@ impl HostShutdown {
         let _ = self.gave_up.run_until_cancelled(timeout(MANAGER_TIMEOUT, reported)).await;
     }
 
-    /// Waits until the managers have ended the last standby pass of each of the node's volumes. They
-    /// start that pass when the volume's tasks have stopped.
-    pub async fn wait_for_last_passes(&self) {
+    /// Waits until the managers have ended the last standby refresh of each of the node's volumes.
+    /// They start that refresh when the volume's tasks have stopped.
+    pub async fn wait_for_last_refreshes(&self) {
         let mut assignments = self.assignments.clone();
         let mut session = self.session.clone();
         let is_unfinished =
-            |state: &LastPass| matches!(state, LastPass::NotDue | LastPass::Running);
+            |state: &LastRefresh| matches!(state, LastRefresh::NotDue | LastRefresh::Running);
 
         let ended = async {
-            while self.last_passes().iter().any(is_unfinished) && self.wait_for_managers().await {
+            while self.last_refreshes().iter().any(is_unfinished) && self.wait_for_managers().await
+            {
                 tokio::select! {
                     Ok(()) = assignments.changed() => {}
                     Ok(()) = session.changed() => {}
@@ -121,17 +122,17 @@ impl HostShutdown {
                 }
             }
         };
-        let _ = timeout(LAST_PASS_TIMEOUT, ended).await;
+        let _ = timeout(LAST_REFRESH_TIMEOUT, ended).await;
 
-        let mut states = self.last_passes();
-        states.retain(|state| *state != LastPass::Succeeded);
+        let mut states = self.last_refreshes();
+        states.retain(|state| *state != LastRefresh::Succeeded);
         if !states.is_empty() {
-            tracing::warn!(volumes = states.len(), "the last standby pass did not complete");
+            tracing::warn!(volumes = states.len(), "the last standby refresh did not complete");
         }
     }
 
-    /// Returns the state of the last pass for each volume of this node that has a standby copy.
-    fn last_passes(&self) -> Vec<LastPass> {
+    /// Returns the state of the last refresh for each volume of this node that has a standby copy.
+    fn last_refreshes(&self) -> Vec<LastRefresh> {
         let Some(node_id) = self.session.borrow().node().map(|node| node.id.clone()) else {
             return Vec::new();
         };
@@ -142,7 +143,7 @@ impl HostShutdown {
             if volume.node_id == node_id
                 && let Some(standby) = &volume.standby
             {
-                states.push(standby.last_pass());
+                states.push(standby.last_refresh());
             }
         }
         states

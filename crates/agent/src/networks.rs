@@ -16,6 +16,7 @@ pub mod drain;
 mod floating;
 pub(crate) mod flows;
 pub(crate) mod host_network;
+pub(crate) mod inline_encryption;
 pub mod interface;
 pub mod listeners;
 mod paths;
@@ -148,6 +149,8 @@ pub type NetworkAddress = (IdBuf<Network>, Option<Ipv4Addr>);
 pub struct SandboxSpec {
     /// The networks to which the task is attached.
     pub attachments: Vec<NetworkAddress>,
+    /// The networks in `attachments` that were added after the task was assigned to this node.
+    pub dynamic_networks: BTreeSet<IdBuf<Network>>,
     /// Interface settings by network ID.
     pub interfaces: BTreeMap<IdBuf<Network>, swarm_api::InterfaceConfig>,
     /// Static IPv6 addresses by network ID.

@@ -4,7 +4,7 @@
 //! - `plan`: the pure decisions; `reconciler`: applies them and supervises the operations.
 //! - `operation`: the steps that operations share; `destination` and `source`: the two sides of a
 //!   move; `backup`; `restore`; `command`: the shell commands of both.
-//! - `standby`: the two sides of a standby pass, and failover.
+//! - `standby`: the two sides of a standby refresh, and failover.
 //! - `service`: the `VolumeData` service; `relay`: the data path of a move.
 //! - `report`: reports to the managers; `inventory`: the node's named volumes and their sizes.
 //! - `recent_nodes`: the nodes that managers must wait for if a recovery loses their join.

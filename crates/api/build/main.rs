@@ -35,6 +35,9 @@ fn main() -> Result<(), Box<dyn Error>> {
                 "RegistryState",
                 "ConfigAssignment",
                 "ClusterKeys",
+                "SignInKeys",
+                "UserCredential",
+                "IdentityProvider",
                 "TunnelSecret",
                 "AgeKey",
                 "BackupCredentials",
@@ -47,6 +50,8 @@ fn main() -> Result<(), Box<dyn Error>> {
                 "CertificateAssignment",
                 "ChallengeAssignment",
                 "MigratedService",
+                "StackVariables",
+                "VariableChanges",
             ]
             .map(|m| format!(".swarm.v1.{m}")),
         )

@@ -1,5 +1,7 @@
 //! Placement constraints of the form `key==value` or `key!=value`. As in SwarmKit, values are
 //! compared literally and case-insensitively, and a node must match all constraints.
+//!
+//! In SwarmKit: <https://github.com/moby/swarmkit/blob/v2.1.2/manager/constraint/constraint.go>.
 
 use std::net::IpAddr;
 use std::sync::LazyLock;

@@ -1,11 +1,14 @@
-//! Default values for unset spec fields. Managers write the defaults into every stored spec, so
-//! changing a default in a later release does not affect existing services.
+//! Default values for unset spec fields. Managers write the defaults into `Service.spec`, so its
+//! readers need not apply them, and changing a default in a later release does not affect existing
+//! services. `Service.submitted_values` records what a Docker client has written.
+//!
+//! In SwarmKit: <https://github.com/moby/swarmkit/blob/v2.1.2/api/defaults/service.go>.
 
 use std::time::Duration;
 
 use crate::generated::service_spec::Mode;
 use crate::generated::{
-    ContainerSpec, FileTarget, RestartCondition, ServiceSpec, TaskSpec, UpdateConfig, UpdateOrder,
+    ContainerSpec, FileTarget, RestartCondition, ServiceSpec, TaskSpec, UpdateConfig,
 };
 use crate::time::to_proto;
 
@@ -74,39 +77,6 @@ impl ServiceSpec {
             config.delay.get_or_insert_default();
         }
     }
-
-    /// Clears fields that equal their defaults; [`Self::fill_defaults`] restores the original spec.
-    /// The endpoint spec is always kept, because Docker clients expect its mode to be present.
-    pub fn omit_defaults(&mut self) {
-        let mut defaults = ServiceSpec { mode: self.mode, ..ServiceSpec::default() };
-        defaults.fill_defaults();
-
-        // Docker clients assume stop-first if the config is absent.
-        if self.default_update_order() == UpdateOrder::StopFirst {
-            self.update.take_if(|update| defaults.update.as_ref() == Some(update));
-            self.rollback.take_if(|rollback| defaults.rollback.as_ref() == Some(rollback));
-        }
-
-        let is_job = self.is_job();
-        if let Some(task) = &mut self.task {
-            task.omit_defaults(is_job);
-        }
-    }
-}
-
-impl TaskSpec {
-    /// Clears fields that equal their defaults. Jobs have different defaults, selected by `is_job`.
-    pub fn omit_defaults(&mut self, is_job: bool) {
-        let container = Some(ContainerSpec::default());
-        let mut defaults = TaskSpec { container, ..TaskSpec::default() };
-        fill_task_defaults(&mut defaults, is_job);
-
-        self.restart.take_if(|restart| defaults.restart.as_ref() == Some(restart));
-        if let (Some(container), Some(defaults)) = (&mut self.container, defaults.container) {
-            let grace = &mut container.stop_grace_period;
-            grace.take_if(|grace| defaults.stop_grace_period.as_ref() == Some(grace));
-        }
-    }
 }
 
 fn fill_task_defaults(task: &mut TaskSpec, is_job: bool) {
@@ -152,7 +122,7 @@ fn fill_file_defaults(file: &mut Option<FileTarget>, default_name: String) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::generated::{ConfigReference, ReplicatedJobMode, RestartPolicy, SecretReference};
+    use crate::generated::{ConfigReference, ReplicatedJobMode, SecretReference};
 
     #[test]
     fn file_targets_default_to_object_names() {
@@ -170,27 +140,6 @@ mod tests {
         let filled = spec.clone();
         spec.fill_defaults();
         assert_eq!(spec, filled, "fill_defaults should be idempotent");
-    }
-
-    #[test]
-    fn fill_defaults_restores_omitted_defaults() {
-        let restart = Some(RestartPolicy { max_attempts: 3, ..RestartPolicy::default() });
-        let container = Some(ContainerSpec::default());
-        let task = Some(TaskSpec { restart, container, ..TaskSpec::default() });
-        let mut spec = ServiceSpec { task, ..ServiceSpec::default() };
-        spec.fill_defaults();
-        let filled = spec.clone();
-        spec.omit_defaults();
-        assert_eq!((spec.update, spec.rollback), (None, None));
-        let task = spec.task.as_ref().unwrap();
-        assert_eq!(
-            task.restart,
-            filled.task.as_ref().unwrap().restart,
-            "custom policy should be preserved"
-        );
-        assert_eq!(task.container.as_ref().unwrap().stop_grace_period, None);
-        spec.fill_defaults();
-        assert_eq!(spec, filled);
     }
 
     #[test]

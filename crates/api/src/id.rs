@@ -1,6 +1,8 @@
 //! Object IDs in the SwarmKit format: 128 random bits encoded as 25 zero-padded base 36 digits.
 //!
 //! The caller supplies the random number generator, so seeded runs produce the same IDs.
+//!
+//! In SwarmKit: <https://github.com/moby/swarmkit/blob/v2.1.2/identity/randomid.go>.
 
 mod references;
 mod typed;

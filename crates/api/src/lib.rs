@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 
 // Objects and their identity.
+pub mod cause;
 pub mod cow_arc;
 pub mod crash;
 pub mod feature_gate;
@@ -19,6 +20,7 @@ pub mod problem;
 pub mod quota;
 mod redact;
 pub mod schema;
+pub mod sign_in;
 pub mod slot;
 pub mod stack;
 pub mod version;
@@ -41,6 +43,8 @@ pub mod observation;
 pub mod one_off;
 pub mod privileges;
 pub mod readiness;
+pub mod restart_deadline;
+pub mod runtime;
 pub mod userns;
 pub mod verification;
 pub mod volume;

@@ -1,4 +1,6 @@
 //! Name validation. The rules match Docker's.
+//!
+//! In SwarmKit: <https://github.com/moby/swarmkit/blob/v2.1.2/manager/controlapi/common.go>.
 
 mod random;
 
@@ -14,15 +16,15 @@ pub use random::{generate, random};
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NameError {
     /// The name is not a valid DNS label.
-    #[error("name \"{0}\" must be valid as a DNS name component")]
+    #[error("name must be valid as a DNS name component: \"{0}\"")]
     InvalidDnsLabel(String),
     /// The name is too long for a DNS label.
-    #[error("name \"{0}\" must be 63 characters or fewer")]
+    #[error("name must be 63 characters or fewer: \"{0}\"")]
     TooLong(String),
     /// Invalid secret or config name.
     #[error(
-        "invalid name \"{0}\", only 64 [a-zA-Z0-9-_.] characters allowed, and the start and end \
-         character must be [a-zA-Z0-9]"
+        "invalid name, only 64 [a-zA-Z0-9-_.] characters allowed, and the start and end \
+         character must be [a-zA-Z0-9]: \"{0}\""
     )]
     InvalidFileName(String),
     /// Invalid node hostname.

@@ -10,9 +10,9 @@ use std::time::Duration;
 use crate::object::Stored;
 use crate::time::to_std;
 use crate::{
-    BackendProtocol, ContainerSpec, HttpRoute, ListeningSockets, PortConfig, Protocol,
-    ReadinessCheck, ReadinessRequest, ReadinessResult, RouteScheme, Service, Task, TaskState,
-    defaults, route, slot,
+    BackendProtocol, ContainerSpec, HttpRoute, ListeningSockets, NetworkAttachment, PortConfig,
+    Protocol, ReadinessCheck, ReadinessRequest, ReadinessResult, RouteScheme, Service, Task,
+    TaskState, defaults, route, slot,
 };
 
 /// Container label that names the ports of which a task must listen on one. Its value is a list
@@ -258,6 +258,17 @@ impl Task {
         is_running && check.revision > 0 && check.has_requirements()
     }
 
+    /// Returns whether the task's node has yet to report a result for the current check.
+    pub fn awaits_readiness_result(&self) -> bool {
+        self.readiness.as_ref().is_some_and(|c| c.revision > self.readiness_result().revision)
+    }
+
+    /// Returns whether the task has the link for `attachment`. The node confirms a `dynamic` one.
+    pub fn has_link(&self, attachment: &NetworkAttachment) -> bool {
+        let mut connected = self.status.iter().flat_map(|status| &status.connected_networks);
+        !attachment.dynamic || connected.any(|id| *id == attachment.network_id)
+    }
+
     /// Returns whether the task is checked for other ports or other requests than in `current`.
     pub fn has_outdated_check(&self, current: &ReadinessCheck) -> bool {
         self.readiness.as_ref().is_some_and(|check| !check.has_same_target(current))
@@ -285,6 +296,10 @@ pub struct ClosedPort<'a> {
 }
 
 impl ClosedPort<'_> {
+    fn warning(&self) -> String {
+        format!("{self}; unless it is still starting, {}", self.remedy())
+    }
+
     /// Returns an instruction that opens the port.
     pub fn remedy(&self) -> String {
         let Self { port, source, .. } = self;
@@ -343,7 +358,7 @@ impl Service {
     /// Returns the check for a task that takes over from no other task.
     pub fn readiness_check(&self) -> ReadinessCheck {
         // The label was validated when the spec was stored.
-        let container = self.task_spec().and_then(|spec| spec.container.as_ref());
+        let container = self.container();
         let declared = container.and_then(|container| declared_ports(container).ok().flatten());
         let ports = declared.filter(|ports| !ports.is_empty());
         let ports = ports.unwrap_or_else(|| self.public_ports());
@@ -387,7 +402,7 @@ impl Service {
     }
 
     fn container_label(&self, name: &str) -> Option<&str> {
-        self.task_spec()?.container.as_ref()?.labels.get(name).map(String::as_str)
+        self.container()?.labels.get(name).map(String::as_str)
     }
 
     /// Returns the late task in the lowest slot, among those of `tasks` that have the current spec.
@@ -411,8 +426,16 @@ impl Service {
 
     /// Returns a warning about a closed port or a failed request in a deployment that has converged.
     pub fn port_warning(&self, tasks: &[&Task]) -> Option<String> {
-        if let Some(closed) = self.closed_port(tasks.iter().copied()) {
-            return Some(format!("{closed}; unless it is still starting, {}", closed.remedy()));
+        let of_route = self.route_warning(tasks);
+        of_route.or_else(|| Some(self.closed_port(tasks.iter().copied())?.warning()))
+    }
+
+    /// Like [`Self::port_warning`], but ignores the ports that are only published.
+    pub fn route_warning(&self, tasks: &[&Task]) -> Option<String> {
+        if let Some(closed) = self.closed_port(tasks.iter().copied())
+            && closed.source == ROUTE_SOURCE
+        {
+            return Some(closed.warning());
         }
 
         let task = self.newest_running_task(tasks.iter().copied())?;
@@ -439,6 +462,8 @@ impl Service {
             return None;
         }
 
+        // A closed port breaks a route, so an unused published port must not hide that.
+        let routed = self.routed_ports();
         let mut found: Option<(&Task, ContainerPort, &ListeningSockets)> = None;
         for task in tasks {
             // The ports belong to the current spec, which an old task need not serve.
@@ -449,7 +474,7 @@ impl Service {
             if is_serving
                 && is_lower
                 && let Some(sockets) = task.listening()
-                && let Some(port) = ports.iter().find(|port| sockets.rejects(**port))
+                && let Some(port) = routed.iter().chain(&ports).find(|port| sockets.rejects(**port))
                 // Without public ports, its node reports only a part of its sockets.
                 && !task.public_ports().is_empty()
             {
@@ -458,8 +483,7 @@ impl Service {
         }
 
         let (task, port, sockets) = found?;
-        let is_routed = self.routed_ports().contains(&port);
-        let source = if is_routed { ROUTE_SOURCE } else { "published port" };
+        let source = if routed.contains(&port) { ROUTE_SOURCE } else { "published port" };
         Some(ClosedPort { task, port, sockets, source })
     }
 }
@@ -548,6 +572,32 @@ mod tests {
         let problem = named.find_problem(&not_found, None);
         assert_eq!(problem.unwrap(), "GET www.shop.test/up returned status 404");
         assert!(check(Some("none")).requests.is_empty());
+    }
+
+    #[test]
+    fn unused_published_port_does_not_hide_a_closed_route_port() {
+        let ports = vec![PortConfig { target: 80, ..PortConfig::default() }];
+        let endpoint = Some(crate::EndpointSpec { ports, ..Default::default() });
+        let routes = vec![HttpRoute { port: 81, ..HttpRoute::default() }];
+        let spec = Some(ServiceSpec { endpoint, routes, ..ServiceSpec::default() });
+        let service = Service { spec, ..Service::default() };
+
+        let task_on = |address: &str| {
+            let sockets =
+                ListeningSockets { addresses: vec![address.into()], ..Default::default() };
+            let observations =
+                Some(crate::TaskObservations { listening: Some(sockets), ..Default::default() });
+            let state = TaskState::Running.into();
+            let status = Some(crate::TaskStatus { state, observations, ..Default::default() });
+            Task { desired_state: state, status, route_ports: vec![81], ..Task::default() }
+        };
+
+        let warning = service.route_warning(&[&task_on("0.0.0.0:9000")]).unwrap();
+        assert!(warning.contains("port 81 for its route"), "{warning}");
+
+        let serving = task_on("0.0.0.0:81");
+        assert_eq!(service.route_warning(&[&serving]), None);
+        assert!(service.port_warning(&[&serving]).unwrap().contains("published port 80"));
     }
 
     #[test]

@@ -6,8 +6,9 @@ use std::fmt::{Debug, Formatter, Result};
 use crate::generated::{
     AcmeOrder, AgeKey, BackupCredentials, CertificateAssignment, CertificateKeys,
     ChallengeAssignment, ClusterKeys, ConfigAssignment, ConfigSpec, HttpBasicAuth,
-    IssuedCertificate, JoinTokens, LogExport, MigratedService, RegistryAuth, RegistryState, RootCa,
-    RootRotation, SecretAssignment, SecretSpec, TunnelSecret, WebhookEndpoint,
+    IdentityProvider, IssuedCertificate, JoinTokens, LogExport, MigratedService, RegistryAuth,
+    RegistryState, RootCa, RootRotation, SecretAssignment, SecretSpec, SignInKeys, StackVariables,
+    TunnelSecret, UserCredential, VariableChanges, WebhookEndpoint,
 };
 
 /// Replaces a value that may contain credentials in a response.
@@ -108,6 +109,8 @@ macro_rules! impl_opaque_debug {
     };
 }
 
+impl_opaque_debug!(SignInKeys, UserCredential, IdentityProvider);
+
 impl Debug for JoinTokens {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
         f.debug_struct("JoinTokens").finish_non_exhaustive()
@@ -140,5 +143,7 @@ impl_opaque_debug!(
     AcmeOrder,
     CertificateKeys,
     IssuedCertificate,
-    MigratedService
+    MigratedService,
+    StackVariables,
+    VariableChanges
 );

@@ -1,5 +1,8 @@
 //! Parsing and formatting of byte sizes, following Docker: input units are binary (`64m` is 64
 //! MiB), and output units are binary or decimal.
+//!
+//! In Docker:
+//! <https://github.com/moby/moby/blob/v28.5.2/vendor/github.com/docker/go-units/size.go>.
 
 /// Error returned for an invalid size.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

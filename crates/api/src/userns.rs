@@ -83,6 +83,9 @@ pub fn private_userns_conflict(spec: &TaskSpec) -> Option<String> {
         return Some(format!("{option} requires the host user namespace"));
     }
 
+    if let Some(name) = spec.external_runtime() {
+        return Some(format!("runtime {name} requires the host user namespace"));
+    }
     if container.ipc_mode() == crate::IpcMode::Shareable {
         return Some("ipc: shareable requires the host user namespace".to_owned());
     }

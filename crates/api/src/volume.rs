@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::generated::{
-    Backup, BackupConsistency, CopyRef, InventoryStatus, LastPass, Node, NodeAvailability,
+    Backup, BackupConsistency, CopyRef, InventoryStatus, LastRefresh, Node, NodeAvailability,
     RecentNode, RecentNodes, RetainedCopy, Volume, VolumeAssignment, VolumeBinding,
     VolumeOperation, VolumeOperationKind, VolumePhase, VolumeStage,
 };
@@ -158,18 +158,18 @@ impl Volume {
         self.operation.iter().chain(&self.history).find(|operation| operation.id == id)
     }
 
-    /// Returns the operation and the standby pass in progress. A pass does not count once the
+    /// Returns the operation and the standby refresh in progress. A refresh does not count once the
     /// current copy is being replaced.
     pub fn active_operations(&self) -> impl Iterator<Item = &VolumeOperation> {
         let is_replaced = self.operation.as_ref().is_some_and(|op| op.kind().creates_generation());
-        let pass = self.standby.as_ref().and_then(|standby| standby.pass.as_ref());
-        self.operation.iter().chain(pass.filter(|_| !is_replaced))
+        let refresh = self.standby.as_ref().and_then(|standby| standby.refresh.as_ref());
+        self.operation.iter().chain(refresh.filter(|_| !is_replaced))
     }
 
-    /// Returns the stored operation and standby pass.
+    /// Returns the stored operation and standby refresh.
     pub fn operations_mut(&mut self) -> impl Iterator<Item = &mut VolumeOperation> {
-        let pass = self.standby.as_mut().and_then(|standby| standby.pass.as_mut());
-        self.operation.iter_mut().chain(pass)
+        let refresh = self.standby.as_mut().and_then(|standby| standby.refresh.as_mut());
+        self.operation.iter_mut().chain(refresh)
     }
 
     /// Returns whether the node's copy of this generation is the standby copy or its spare.
@@ -183,7 +183,9 @@ impl Volume {
     /// Returns whether a failover loses nothing, because a host shutdown has updated the standby
     /// copy after the last write.
     pub fn has_up_to_date_standby(&self) -> bool {
-        self.standby.as_ref().is_some_and(|standby| standby.last_pass() == LastPass::Succeeded)
+        self.standby
+            .as_ref()
+            .is_some_and(|standby| standby.last_refresh() == LastRefresh::Succeeded)
     }
 
     /// Turns the standby copy, if any, into an outdated one.
@@ -268,7 +270,7 @@ impl VolumeOperationKind {
             Self::Backup => "backup",
             Self::Restore => "restore",
             Self::Verify => "verification",
-            Self::Standby => "standby pass",
+            Self::Standby => "standby refresh",
             Self::Failover => "failover",
         }
     }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
 
 use swarm_api::time::timestamp;
-use swarm_api::{NodeRole, Task};
+use swarm_api::{NodeRole, ProblemSeverity, Task};
 pub use swarm_problem::DIAGNOSIS_TIMEOUT;
 use swarm_problem::list::root_causes;
 use swarm_problem::node::{NODE_DOWN, NODE_NOT_REPORTING};
@@ -26,7 +26,9 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(5);
 const RECHECK_TIMEOUT: Duration = Duration::from_secs(2);
 /// The codes of a task that does not listen, and those of the probes that fail because of it.
 const NOT_LISTENING: [&str; 2] = ["port-closed", "port-idle"];
-const PORT_PROBES: [&str; 2] = ["published-port-unreachable", "route-port-unreachable"];
+const PORT_PROBES: [&str; 3] =
+    [PORT_REFUSED, "published-port-unreachable", "route-port-unreachable"];
+const PORT_REFUSED: &str = "published-port-refused";
 /// The code with which a node blames a peer that does not answer it.
 const PATH_DOWN: &str = "path-down";
 /// The codes of problems that the watched status of a service shows sooner.
@@ -128,9 +130,22 @@ async fn collect(
 
     match listed {
         Some(listed) => merge(&mut report, listed),
-        None => report.skipped_checks.push(NOT_A_MANAGER.into()),
+        None => {
+            report.skipped_checks.push(NOT_A_MANAGER.into());
+            make_refused_ports_notes(&mut report);
+        }
     }
     Ok(report)
+}
+
+/// Without the leader's list, a port that refuses connections may be idle, or its task may be
+/// starting. Neither is a problem.
+fn make_refused_ports_notes(report: &mut DiagnoseResponse) {
+    for problem in report.nodes.iter_mut().flat_map(|node| &mut node.problems) {
+        if problem.code == PORT_REFUSED {
+            problem.set_severity(ProblemSeverity::Note);
+        }
+    }
 }
 
 /// Returns the leader's list, or a problem that says why it is unknown.
@@ -271,6 +286,21 @@ mod tests {
     use tokio::time::sleep;
 
     use super::*;
+
+    #[tokio::test]
+    async fn refused_port_is_only_a_note_on_a_worker() {
+        let severity = ProblemSeverity::Error.into();
+        let problem = |code: &str| Problem { code: code.into(), severity, ..Problem::default() };
+        let problems = vec![problem(PORT_REFUSED), problem("published-port-unreachable")];
+        let nodes = vec![NodeDiagnosis { problems, ..NodeDiagnosis::default() }];
+
+        let worker = async { Ok(InfoResponse::default()) };
+        let of_nodes = async { Ok(DiagnoseResponse { nodes, ..DiagnoseResponse::default() }) };
+        let report = collect(worker, of_nodes, pending()).await.unwrap();
+
+        let problems = &report.nodes[0].problems;
+        assert!(!problems[0].is_unhealthy() && problems[1].is_unhealthy());
+    }
 
     #[test]
     fn count_of_one_is_singular() {

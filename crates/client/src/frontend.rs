@@ -14,6 +14,11 @@ pub trait Frontend: Send + Sync {
         Box::pin(async move { None })
     }
 
+    /// Returns credentials that every build receives, whichever images its Dockerfile names.
+    fn build_auths(&self) -> Vec<RegistryAuth> {
+        Vec::new()
+    }
+
     /// Reports the progress of a build or transfer. An error cancels the operation.
     fn progress(&self, _message: &ProgressMessage) -> io::Result<()> {
         Ok(())

@@ -118,6 +118,7 @@ pub mod doctor;
 pub mod endpoint;
 pub mod engine;
 mod error;
+pub mod file_warnings;
 pub mod frontend;
 pub mod image;
 pub mod log_tail;

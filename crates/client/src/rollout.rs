@@ -139,8 +139,9 @@ impl Waiter {
     }
 
     /// Returns a warning for each changed service that has converged, but does not listen on a port that it
-    /// publishes or routes to, or does not answer the request of its route.
-    pub fn closed_port_warnings(&self) -> Vec<String> {
+    /// publishes or routes to, or does not answer the request of its route. A warning about a port that
+    /// is only published is left out if the service's previous version had the same warning.
+    pub async fn closed_port_warnings(&self) -> Vec<String> {
         let mut tasks_by_service: HashMap<&str, Vec<&Task>> = HashMap::new();
         for task in self.cache.tasks.values() {
             tasks_by_service.entry(&task.service_id).or_default().push(task);
@@ -152,11 +153,22 @@ impl Waiter {
             if rollout.target.verify_stability
                 && let Some(service) = self.cache.services.get(id)
                 && let Some(tasks) = tasks_by_service.get(id)
+                && let Some(warning) = service.port_warning(tasks)
+                && (service.route_warning(tasks).is_some()
+                    || self.previous_warning(id).await.as_ref() != Some(&warning))
             {
-                warnings.extend(service.port_warning(tasks));
+                warnings.push(warning);
             }
         }
         warnings
+    }
+
+    /// Returns the warning in the history of the service's previous version, or `None` if the managers
+    /// do not respond. The cached services have no history.
+    async fn previous_warning(&self, service_id: &str) -> Option<String> {
+        let response = timeout(CONFIRM_TIMEOUT, self.client.get_service(service_id)).await;
+        let mut service = response.ok()?.ok()?;
+        Some(service.history.pop()?.outcome?.reason)
     }
 
     /// Returns the managers' warning about each service that has converged, such as one that names

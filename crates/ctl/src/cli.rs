@@ -8,6 +8,8 @@
 //!   replace the help text of its command.
 
 mod examples;
+mod experimental;
+mod flag_groups;
 mod help;
 
 use std::ffi::OsString;
@@ -23,9 +25,10 @@ use crate::commands::api_client::ApiClientCommand;
 use crate::commands::audit::AuditFlags;
 use crate::commands::backup_target::BackupTargetCommand;
 use crate::commands::certificate::CertificateCommand;
-use crate::commands::cluster::{ClusterCommand, ClusterGroupCommand};
+use crate::commands::cluster::{ClusterCommand, ClusterGroupCommand, SetupCommand};
 use crate::commands::config::ConfigCommand;
-use crate::commands::container::{ContainerCommand, ContainerGroupCommand};
+use crate::commands::container::one_off::DebugFlags;
+use crate::commands::container::{ContainerCommand, ContainerGroupCommand, PortForwardFlags};
 use crate::commands::context::ContextCommand;
 use crate::commands::events::EventsFlags;
 use crate::commands::image::{ImageCommand, ImageShortcut};
@@ -43,10 +46,12 @@ use crate::commands::route::RouteCommand;
 use crate::commands::scan::ScanFlags;
 use crate::commands::secret::SecretCommand;
 use crate::commands::service::ServiceCommand;
+use crate::commands::sso::SsoCommand;
 use crate::commands::stack::StackCommand;
 use crate::commands::system::SystemCommand;
 use crate::commands::trust::TrustCommand;
 use crate::commands::ui::UiFlags;
+use crate::commands::user::UserCommand;
 use crate::commands::version::VersionFlags;
 use crate::commands::volume::VolumeCommand;
 use crate::completion::CompletionFlags;
@@ -66,8 +71,10 @@ pub struct Cli {
 #[derive(Subcommand, Debug)]
 enum Command {
     #[command(flatten)]
+    Setup(SetupCommand),
+    #[command(flatten)]
     Cluster(ClusterCommand),
-    /// Manage the cluster, including upgrades, snapshots and recovery
+    /// Manage the settings, join tokens, upgrades and snapshots of the cluster
     #[command(subcommand, name = "cluster", alias = "swarm")]
     ClusterGroup(ClusterGroupCommand),
     /// Move the stacks of a Docker Swarm on the same hosts to this cluster
@@ -84,6 +91,10 @@ enum Command {
     /// Manage containers
     #[command(subcommand, name = "container")]
     ContainerGroup(ContainerGroupCommand),
+    /// Run debugging tools next to a task, or in a copy of one that keeps crashing
+    Debug(Box<DebugFlags>),
+    /// Forward local ports to a container or service
+    PortForward(PortForwardFlags),
     /// Show details of objects by name or ID
     Inspect(InspectFlags),
     /// Manage stacks
@@ -104,6 +115,12 @@ enum Command {
     /// Manage API clients for remote access
     #[command(subcommand)]
     Client(ApiClientCommand),
+    /// Manage the users of the web UI
+    #[command(subcommand)]
+    User(UserCommand),
+    /// Manage single sign-on for people and CI jobs
+    #[command(subcommand)]
+    Sso(SsoCommand),
     /// Show the audit log
     Audit(AuditFlags),
     /// Stream real-time events from a node and, on a manager, from the cluster
@@ -169,7 +186,7 @@ enum Command {
 impl Cli {
     /// Returns the command tree, with grouped help and examples.
     fn definition() -> clap::Command {
-        help::customize(Self::command())
+        help::customize(experimental::mark(Self::command(), ""))
     }
 
     /// Parses command-line arguments, starting with the binary name.
@@ -183,11 +200,10 @@ impl Cli {
             return Self::from_arg_matches(&matches);
         }
 
-        let matches = match Self::definition().try_get_matches_from(&args) {
+        let command = flag_groups::apply(Self::definition());
+        let matches = match command.clone().try_get_matches_from(&args) {
             // Retry in case a boolean flag has a value, such as `--rm=false`.
             Err(error) if error.kind() == ErrorKind::TooManyValues => {
-                let mut command = Self::definition();
-                command.build();
                 with_bool_values(command).try_get_matches_from(args)
             }
             result => result,
@@ -246,7 +262,7 @@ pub async fn run(cli: Cli) -> Result<()> {
         Command::Version(flags) => flags.run(target).await,
         Command::Completion(flags) => flags.run(Cli::command()),
         Command::Manual(flags) => flags.run(Cli::definition()),
-        Command::Cluster(command) => command.run(target).await,
+        Command::Setup(command) => command.run(target).await,
         Command::ClusterGroup(command) => command.run(target).await,
         Command::Migrate(command) => command.run(target).await,
         Command::Context(command) => command.run().await,
@@ -259,16 +275,21 @@ pub async fn run(cli: Cli) -> Result<()> {
 
 async fn run_with_client(command: Command, client: &Client) -> Result<()> {
     match command {
+        Command::Cluster(command) => command.run(client).await,
         Command::Node(command) => command.run(client).await,
         Command::Service(command) => command.run(client).await,
         Command::Container(command) => command.run(client).await,
         Command::ContainerGroup(command) => command.run(client).await,
+        Command::Debug(flags) => flags.run(client).await,
+        Command::PortForward(flags) => flags.run(client).await,
         Command::Inspect(flags) => flags.run(client).await,
         Command::Stack(command) => command.run(client).await,
         Command::Network(command) => command.run(client).await,
         Command::Secret(command) => command.run(client).await,
         Command::Config(command) => command.run(client).await,
         Command::Client(command) => command.run(client).await,
+        Command::User(command) => command.run(client).await,
+        Command::Sso(command) => command.run(client).await,
         Command::Audit(flags) => flags.run(client).await,
         Command::Events(flags) => flags.run(client).await,
         Command::ImageShortcut(command) => ImageCommand::from(command).run(client).await,
@@ -290,7 +311,7 @@ async fn run_with_client(command: Command, client: &Client) -> Result<()> {
         Command::Lab(_)
         | Command::Logout(_)
         | Command::Version(_)
-        | Command::Cluster(_)
+        | Command::Setup(_)
         | Command::ClusterGroup(_)
         | Command::Migrate(_)
         | Command::Context(_)
@@ -302,6 +323,8 @@ async fn run_with_client(command: Command, client: &Client) -> Result<()> {
 
 #[cfg(test)]
 mod doc_examples;
+#[cfg(test)]
+mod message_examples;
 #[cfg(test)]
 mod reference;
 

@@ -251,8 +251,9 @@ mod tests {
         };
         let actual = message(&["scale", "web=2"]);
         assert!(actual.contains("'swarmctl service scale SERVICE=N'"), "{actual}");
+        assert!(message(&["join-token"]).ends_with("use 'swarmctl cluster join-token'"));
         assert_eq!(message(&["search"]), "error: 'search' is not supported yet");
-        for args in [&["search"][..], &["leav"], &["swarm", "leaves"]] {
+        for args in [&["search"][..], &["cluster", "leav"], &["swarm", "leaves"]] {
             let actual = message(args);
             assert!(!actual.contains("'leave'") && !actual.contains("tip"), "{actual}");
         }

@@ -43,9 +43,9 @@ impl PackageFlags {
     }
 }
 
-/// Reverts the changes and returns `error`, extended with the resulting state of the host.
-pub async fn revert(host: Host, error: Error) -> Error {
-    let outcome = host.revert().await;
+/// Rolls back the changes and returns `error`, extended with the resulting state of the host.
+pub async fn roll_back(host: Host, error: Error) -> Error {
+    let outcome = host.roll_back().await;
     anyhow!("{error:#} ({outcome})")
 }
 
@@ -57,7 +57,7 @@ pub fn cancel_on_interrupt() -> CancellationToken {
     tokio::spawn(async move {
         if tokio::signal::ctrl_c().await.is_ok() {
             trigger.cancel();
-            output::diagnostic("Reverting the changes; press Ctrl-C again to exit immediately.");
+            output::diagnostic("Rolling back the changes; press Ctrl-C again to exit immediately.");
             let _ = tokio::signal::ctrl_c().await;
             std::process::exit(EXIT_INTERRUPTED.into());
         }

@@ -11,10 +11,10 @@ mod security;
 mod update;
 mod workdir;
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use swarm_docker_types::container::{self as docker, ContainerConfig, CreateRequest, HostConfig};
 use swarm_engine::{ContainerSpec, Healthcheck, LogConfig};
 use swarm_spec::log_driver::Driver;
 use swarm_standalone::host_config::{ContainerSettings, Endpoint};
@@ -27,23 +27,9 @@ pub use mounts::VolumesFrom;
 pub use network::parse_endpoint;
 pub use update::{ContainerUpdate, parse_update};
 
-/// `Config` keys that inspect returns exactly as specified in the request.
-const ECHOED_CONFIG_KEYS: &[&str] = &[
-    "ArgsEscaped",
-    "AttachStderr",
-    "AttachStdin",
-    "AttachStdout",
-    "NetworkDisabled",
-    "OnBuild",
-    "Shell",
-    "StdinOnce",
-    "StopTimeout",
-    "Volumes",
-];
-
 /// Name under which the built-in runtime is reported. It is Docker's default, so `inspect` output
 /// is also valid for Docker.
-pub const DEFAULT_RUNTIME: &str = "runc";
+pub const DEFAULT_RUNTIME: &str = swarm_api::runtime::BUILT_IN;
 
 /// Shortest duration that a health check setting accepts.
 const MIN_HEALTHCHECK_DURATION: Duration = Duration::from_millis(1);
@@ -67,15 +53,15 @@ pub struct ContainerCreate {
 }
 
 /// Parses the request body. `name` is the container name and may be empty.
-pub fn parse(name: &str, mut body: Fields) -> Result<ContainerCreate> {
-    let request = echoed_request(&body);
-    let mut host_config = body.object("HostConfig")?;
+pub fn parse(name: &str, body: Fields) -> Result<ContainerCreate> {
+    let request = decode(body)?;
+    let CreateRequest { config, host_config, .. } = &request;
 
     let mut settings = ContainerSettings {
-        request,
-        auto_remove: host_config.flag("AutoRemove")?,
-        stdin_once: body.flag("StdinOnce")?,
-        restart: parse_restart_policy(host_config.object("RestartPolicy")?)?,
+        request: echoed_request(config, host_config),
+        auto_remove: host_config.auto_remove,
+        stdin_once: config.stdin_once,
+        restart: parse_restart_policy(&host_config.restart_policy)?,
         ..ContainerSettings::default()
     };
     if settings.auto_remove && settings.restart != RestartPolicy::Never {
@@ -84,24 +70,28 @@ pub fn parse(name: &str, mut body: Fields) -> Result<ContainerCreate> {
     }
 
     // Unlike `[""]`, an empty list clears only the entrypoint.
-    let keeps_image_command = body.peek("Entrypoint") == Some(&json!([]));
-    let mut spec = parse_config(name, &mut body)?;
-    spec.annotations = parse_annotations(&mut host_config)?;
+    let keeps_image_command = config.entrypoint.as_ref().is_some_and(Vec::is_empty);
+    let mut spec = parse_config(name, config)?;
 
-    let volumes_from = mounts::parse(&mut body, &mut host_config, &mut spec)?;
-    limits::parse(&mut host_config, &mut spec)?;
-
-    security::parse(&mut host_config, &mut spec)?;
-    let unset_modes = namespaces::parse(&mut host_config, &mut spec, &mut settings)?;
-
-    let requests = host_config.objects("DeviceRequests")?;
-    let mut devices: Vec<_> = requests.into_iter().map(devices::parse).collect::<Result<_>>()?;
-    for runtime in [body.string("Runtime")?, host_config.string("Runtime")?] {
-        devices::apply_runtime(&runtime, &spec.env, &mut devices)?;
+    if host_config.annotations.contains_key("") {
+        let message = "invalid Annotations: the empty string is not permitted as an annotation key";
+        return Err(Error::invalid(message));
     }
+    spec.annotations.clone_from(&host_config.annotations);
 
-    spec.log_config = parse_log_config(host_config.object("LogConfig")?)?;
-    let endpoints = network::parse(&mut body, &mut host_config, &mut spec, &mut settings)?;
+    let volumes_from = mounts::parse(config, host_config, &mut spec)?;
+    limits::parse(host_config, &mut spec)?;
+
+    security::parse(host_config, &mut spec)?;
+    let unset_modes = namespaces::parse(host_config, &mut spec, &mut settings)?;
+
+    let requests = list(&host_config.device_requests).into_iter();
+    let mut devices: Vec<_> = requests.map(devices::parse).collect::<Result<_>>()?;
+    devices::apply_runtime(&host_config.runtime, &spec.env, &mut devices)?;
+    spec.runtime = swarm_api::runtime::canonical(&host_config.runtime).to_owned();
+
+    spec.log_config = parse_log_config(&host_config.log_config)?;
+    let endpoints = network::parse(&request, &mut spec, &mut settings)?;
 
     Ok(ContainerCreate {
         spec,
@@ -114,86 +104,90 @@ pub fn parse(name: &str, mut body: Fields) -> Result<ContainerCreate> {
     })
 }
 
-fn parse_annotations(host_config: &mut Fields) -> Result<BTreeMap<String, String>> {
-    let annotations = host_config.string_map("Annotations")?;
-    if annotations.contains_key("") {
-        let message = "invalid Annotations: the empty string is not permitted as an annotation key";
-        return Err(Error::invalid(message));
-    }
-    Ok(annotations)
-}
-
-/// Extracts the parts of the request that inspect returns verbatim.
-fn echoed_request(body: &Fields) -> Value {
-    let config: BTreeMap<&str, &Value> =
-        ECHOED_CONFIG_KEYS.iter().filter_map(|key| Some((*key, body.peek(key)?))).collect();
-    let mut host_config = body.peek("HostConfig").cloned().unwrap_or_else(|| json!({}));
-
-    // Log options may contain credentials, so only the engine stores them.
-    if let Some(fields) = host_config.as_object_mut() {
-        fields.retain(|key, _| !key.eq_ignore_ascii_case("LogConfig"));
-    }
-
-    // Early Docker clients send `Runtime` at the top level.
-    if let Some(runtime) = body.peek("Runtime")
-        && let Some(host_config) = host_config.as_object_mut()
-    {
-        host_config.entry("Runtime").or_insert_with(|| runtime.clone());
-    }
-
-    json!({ "Config": config, "HostConfig": host_config })
-}
-
-/// Parses the top-level fields of the body, which Docker calls `Config`.
-fn parse_config(name: &str, body: &mut Fields) -> Result<ContainerSpec> {
+fn decode(mut body: Fields) -> Result<CreateRequest> {
     if !["Image", "Cmd", "Entrypoint"].iter().any(|key| body.has(key)) {
         return Err(Error::invalid("config cannot be empty in order to create a container"));
     }
 
-    let image = body.string("Image")?;
-    let cmd = body.strings("Cmd")?;
-    if image.is_empty() {
-        let missing = if cmd.is_empty() && !body.has("Entrypoint") { "command" } else { "image" };
+    let fields = body.object("HostConfig")?;
+    let resources = fields.clone_as()?;
+    let block_io = fields.clone_as()?;
+    let mut host_config = HostConfig { resources, block_io, ..fields.decode::<HostConfig>()? };
+
+    // Early Docker clients send `Runtime` at the top level.
+    if host_config.runtime.is_empty() {
+        host_config.runtime = body.string("Runtime")?;
+    }
+
+    let networking_config = body.object("NetworkingConfig")?.decode()?;
+    Ok(CreateRequest { config: body.decode()?, host_config, networking_config })
+}
+
+/// Returns the parts of the request that inspect returns as they were written.
+fn echoed_request(config: &ContainerConfig, host_config: &HostConfig) -> Value {
+    // The environment, commands and log options may contain credentials, so only the engine stores
+    // them.
+    let mut config = ContainerConfig {
+        env: Vec::new(),
+        cmd: None,
+        entrypoint: None,
+        healthcheck: None,
+        labels: Default::default(),
+        ..config.clone()
+    };
+    // The settings have all ports, but not whether the request has left out their protocol.
+    config.exposed_ports.retain(|port, _| !port.contains('/'));
+
+    let host_config =
+        HostConfig { log_config: docker::LogConfig::default(), ..host_config.clone() };
+    json!({ "Config": config, "HostConfig": host_config })
+}
+
+/// Parses the top-level fields of the body, which Docker calls `Config`.
+fn parse_config(name: &str, config: &ContainerConfig) -> Result<ContainerSpec> {
+    let cmd = list(&config.cmd);
+    if config.image.is_empty() {
+        let missing =
+            if cmd.is_empty() && config.entrypoint.is_none() { "command" } else { "image" };
         return Err(Error::invalid(format!("no {missing} specified")));
     }
 
-    let env = body.strings("Env")?;
-    if let Some(entry) = env.iter().find(|entry| entry.is_empty() || entry.starts_with('=')) {
+    if let Some(entry) = config.env.iter().find(|entry| entry.is_empty() || entry.starts_with('='))
+    {
         return Err(Error::invalid(format!("invalid environment variable: {entry}")));
     }
 
-    let entrypoint = optional_strings(body, "Entrypoint")?;
-
     Ok(ContainerSpec {
         name: validate_name(name.trim_start_matches('/'))?,
-        labels: body.string_map("Labels")?,
-        image,
+        labels: config.labels.clone(),
+        image: config.image.clone(),
         // `[""]` clears the entrypoint.
-        entrypoint: entrypoint.map(|args| if args == [""] { Vec::new() } else { args }),
+        entrypoint: config
+            .entrypoint
+            .clone()
+            .map(|args| if args == [""] { Vec::new() } else { args }),
         cmd,
-        env,
-        workdir: workdir::parse(&body.string("WorkingDir")?)?,
-        user: non_empty_string(body, "User")?,
-        hostname: non_empty_string(body, "Hostname")?,
-        domainname: non_empty_string(body, "Domainname")?,
-        tty: body.flag("Tty")?,
-        stdin: body.flag("OpenStdin")?,
-        stop_signal: non_empty_string(body, "StopSignal")?,
-        stop_grace: body.number::<i64>("StopTimeout")?.map(stop_timeout),
-        healthcheck: body.optional_object("Healthcheck")?.map(parse_healthcheck).transpose()?,
+        env: config.env.clone(),
+        workdir: workdir::parse(&config.working_dir)?,
+        user: non_empty_string(&config.user),
+        hostname: non_empty_string(&config.hostname),
+        domainname: non_empty_string(&config.domainname),
+        tty: config.tty,
+        stdin: config.open_stdin,
+        stop_signal: non_empty_string(&config.stop_signal),
+        stop_grace: config.stop_timeout.map(stop_timeout),
+        healthcheck: config.healthcheck.as_ref().map(parse_healthcheck).transpose()?,
         ..ContainerSpec::default()
     })
 }
 
-/// Reads a string, and returns `None` if it is missing or empty.
-fn non_empty_string(fields: &mut Fields, key: &str) -> Result<Option<String>> {
-    let text = fields.string(key)?;
-    Ok(if text.is_empty() { None } else { Some(text) })
+fn non_empty_string(text: &str) -> Option<String> {
+    (!text.is_empty()).then(|| text.to_owned())
 }
 
-/// Reads a list of strings for which an empty list has another meaning than a missing one.
-fn optional_strings(fields: &mut Fields, key: &str) -> Result<Option<Vec<String>>> {
-    if fields.has(key) { fields.strings(key).map(Some) } else { Ok(None) }
+/// Copies a list for which null means the same as no items.
+fn list<T: Clone>(items: &Option<Vec<T>>) -> Vec<T> {
+    items.clone().unwrap_or_default()
 }
 
 /// Converts a stop timeout in seconds. Negative values are treated as effectively unlimited.
@@ -221,16 +215,16 @@ pub fn validate_name(name: &str) -> Result<String> {
 const MAX_NAME_LEN: usize = 255;
 
 /// Parses a `Healthcheck` object.
-pub fn parse_healthcheck(mut config: Fields) -> Result<Healthcheck> {
-    let interval = parse_healthcheck_duration(&mut config, "Interval")?;
-    let timeout = parse_healthcheck_duration(&mut config, "Timeout")?;
-    let start_period = parse_healthcheck_duration(&mut config, "StartPeriod")?;
-    let start_interval = parse_healthcheck_duration(&mut config, "StartInterval")?;
-    let retries = parse_count(&mut config, "Retries")?
+pub fn parse_healthcheck(check: &docker::Healthcheck) -> Result<Healthcheck> {
+    let interval = parse_healthcheck_duration("Interval", check.interval)?;
+    let timeout = parse_healthcheck_duration("Timeout", check.timeout)?;
+    let start_period = parse_healthcheck_duration("StartPeriod", check.start_period)?;
+    let start_interval = parse_healthcheck_duration("StartInterval", check.start_interval)?;
+    let retries = parse_count(check.retries)
         .ok_or_else(|| Error::invalid("Retries in Healthcheck cannot be negative"))?;
 
     Ok(Healthcheck {
-        test: config.strings("Test")?,
+        test: check.test.clone(),
         interval,
         timeout,
         start_period,
@@ -239,9 +233,8 @@ pub fn parse_healthcheck(mut config: Fields) -> Result<Healthcheck> {
     })
 }
 
-/// Reads a duration in nanoseconds. Returns `None` if it is missing or 0.
-fn parse_healthcheck_duration(config: &mut Fields, key: &str) -> Result<Option<Duration>> {
-    let nanos = config.number::<i64>(key)?.unwrap_or(0);
+/// Parses the duration `key`. Returns `None` for 0.
+fn parse_healthcheck_duration(key: &str, nanos: i64) -> Result<Option<Duration>> {
     if nanos == 0 {
         return Ok(None);
     }
@@ -253,19 +246,18 @@ fn parse_healthcheck_duration(config: &mut Fields, key: &str) -> Result<Option<D
     Ok(Some(duration))
 }
 
-/// Reads a count, which defaults to 0 and saturates. Returns `None` if it is negative.
-fn parse_count(fields: &mut Fields, key: &str) -> Result<Option<u32>> {
-    let count = fields.number::<i64>(key)?.unwrap_or(0);
-    Ok((count >= 0).then(|| u32::try_from(count).unwrap_or(u32::MAX)))
+/// Converts a count, which saturates. Returns `None` if it is negative.
+fn parse_count(count: i64) -> Option<u32> {
+    (count >= 0).then(|| u32::try_from(count).unwrap_or(u32::MAX))
 }
 
 /// Parses a `RestartPolicy` object.
-fn parse_restart_policy(mut policy: Fields) -> Result<RestartPolicy> {
-    let max_retries = parse_count(&mut policy, "MaximumRetryCount")?.ok_or_else(|| {
+fn parse_restart_policy(policy: &docker::RestartPolicy) -> Result<RestartPolicy> {
+    let max_retries = parse_count(policy.maximum_retry_count).ok_or_else(|| {
         Error::invalid("invalid restart policy: maximum retry count cannot be negative")
     })?;
 
-    match policy.string("Name")?.as_str() {
+    match policy.name.as_str() {
         "on-failure" => Ok(RestartPolicy::OnFailure(max_retries)),
         _ if max_retries > 0 => Err(Error::invalid(
             "invalid restart policy: maximum retry count can only be used with 'on-failure'",
@@ -282,9 +274,8 @@ fn parse_restart_policy(mut policy: Fields) -> Result<RestartPolicy> {
 
 /// Parses a `LogConfig` object. The options are validated once the engine has applied the daemon's
 /// defaults.
-fn parse_log_config(mut config: Fields) -> Result<LogConfig> {
-    let driver = config.string("Type")?;
-    let options = config.string_map("Config")?;
+fn parse_log_config(config: &docker::LogConfig) -> Result<LogConfig> {
+    let docker::LogConfig { driver, config: options } = config.clone();
 
     if !driver.is_empty() {
         Driver::parse(&driver).map_err(|error| Error::invalid(error.to_string()))?;

@@ -14,7 +14,7 @@ use crate::query::Query;
 use crate::route::{Match, Role};
 use crate::routes::table::ROUTES;
 use crate::user::User;
-use crate::{audit, authz};
+use crate::{audit, authz, go_http};
 
 /// Maximum request body size in bytes. Matches the managers' limit for client requests.
 const MAX_BODY_SIZE: usize = 8 << 20;
@@ -58,6 +58,10 @@ impl Dispatcher {
 }
 
 async fn dispatch(State(dispatcher): State<Dispatcher>, request: Request) -> Response {
+    let request = match go_http::merge_form_into_query(request).await {
+        Ok(request) => request,
+        Err(error) => return error.into_response(),
+    };
     let matched = Match::new(ROUTES, request.method(), request.uri().path());
 
     if dispatcher.api.is_read_only() && matched.role() != Role::Viewer {
@@ -87,7 +91,7 @@ async fn dispatch(State(dispatcher): State<Dispatcher>, request: Request) -> Res
 async fn call_handler(api: Api, matched: Match, mut request: Request) -> Response {
     let Some(route) = matched.route else { return no_route(&matched).into_response() };
     request.extensions_mut().insert(matched);
-    (route.handler)(request, api).await
+    go_http::end_json_with_newline((route.handler)(request, api).await).await
 }
 
 /// Reports unimplemented endpoints of Docker's resources as unsupported, and returns 404 for any

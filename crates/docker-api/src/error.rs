@@ -3,7 +3,8 @@
 pub mod hints;
 
 use axum::http::StatusCode;
-use axum::response::{IntoResponse, Json, Response};
+use axum::http::header::CONTENT_TYPE;
+use axum::response::{IntoResponse, Response};
 use swarm_api::{NodeRole, sanitize};
 use swarm_client::CallError;
 use swarm_docker_types::response::ErrorResponse;
@@ -19,6 +20,8 @@ use swarm_spec::filter::FilterError;
 use swarm_standalone::ContainersError;
 use tonic::{Code, Status};
 
+use crate::list::json_line;
+
 /// An API error.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
@@ -29,6 +32,8 @@ pub struct Error {
     pub message: String,
     /// Shell-style exit code, if a command could not be executed.
     pub exit_code: Option<i32>,
+    /// The gRPC code, if a manager has rejected the request.
+    pub rpc_code: Option<Code>,
 }
 
 /// Result type for route handlers.
@@ -37,7 +42,7 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 impl Error {
     /// Creates an error with the given status code.
     pub fn new(status: StatusCode, message: impl Into<String>) -> Self {
-        Error { status, message: message.into(), exit_code: None }
+        Error { status, message: message.into(), exit_code: None, rpc_code: None }
     }
 
     /// Creates a 400 Bad Request error.
@@ -55,15 +60,29 @@ impl Error {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, message)
     }
 
-    /// Prefixes a validation error or name conflict from the managers with its gRPC code. Docker's
-    /// clients match the prefix for secrets and configs.
+    /// Prefixes a rejection by the managers with its gRPC code, as Docker does for changes to swarm
+    /// objects. Clients match the prefix, for example to retry an update that is out of sequence.
     pub fn with_rpc_code(self) -> Self {
-        let code = match self.status {
-            StatusCode::BAD_REQUEST => Code::InvalidArgument,
-            StatusCode::CONFLICT => Code::AlreadyExists,
+        let code = match self.rpc_code {
+            Some(Code::Aborted) => Code::Unknown,
+            Some(
+                code @ (Code::InvalidArgument
+                | Code::AlreadyExists
+                | Code::FailedPrecondition
+                | Code::Unimplemented),
+            ) => code,
             _ => return self,
         };
         Self { message: format!("rpc error: code = {code:?} desc = {}", self.message), ..self }
+    }
+
+    /// Like [`Self::with_rpc_code`], for the removal of a secret or config. To Docker, one that is
+    /// in use is an invalid argument.
+    pub fn with_removal_rpc_code(mut self) -> Self {
+        if self.rpc_code == Some(Code::FailedPrecondition) {
+            self.rpc_code = Some(Code::InvalidArgument);
+        }
+        self.with_rpc_code()
     }
 
     /// Creates a 501 Not Implemented error for an unsupported Docker `feature`.
@@ -99,7 +118,8 @@ impl From<Status> for Error {
             Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
             _ => StatusCode::INTERNAL_SERVER_ERROR,
         };
-        Self::new(code, hints::with_docker_commands(status.message()))
+        let message = hints::with_docker_commands(status.message());
+        Self { rpc_code: Some(status.code()), ..Self::new(code, message) }
     }
 }
 
@@ -307,7 +327,7 @@ impl IntoResponse for Error {
     fn into_response(self) -> Response {
         let body =
             ErrorResponse { message: sanitize::error_message(&self), exit_code: self.exit_code };
-        (self.status, Json(body)).into_response()
+        (self.status, [(CONTENT_TYPE, "application/json")], json_line(&body, "\n")).into_response()
     }
 }
 
@@ -332,5 +352,20 @@ mod tests {
         let err = error(&info);
         assert_eq!(err.status, StatusCode::SERVICE_UNAVAILABLE);
         assert!(err.message.starts_with("This node is not a swarm manager. Worker"));
+    }
+
+    #[test]
+    fn only_rejections_by_the_managers_get_an_rpc_code() {
+        for (status, expected) in [
+            (Status::aborted("stale"), "rpc error: code = Unknown desc = stale"),
+            (Status::failed_precondition("no"), "rpc error: code = FailedPrecondition desc = no"),
+            (Status::not_found("service web not found"), "service web not found"),
+        ] {
+            assert_eq!(Error::from(status).with_rpc_code().message, expected);
+        }
+        assert_eq!(Error::invalid("bad JSON").with_rpc_code().message, "bad JSON");
+
+        let in_use = Error::from(Status::failed_precondition("in use")).with_removal_rpc_code();
+        assert_eq!(in_use.message, "rpc error: code = InvalidArgument desc = in use");
     }
 }

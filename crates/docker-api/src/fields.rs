@@ -93,6 +93,12 @@ impl Fields {
         Ok(decode(object).map_err(|error| error.within(&self.json_path))?)
     }
 
+    /// Decodes a copy of the whole object, for an object whose fields belong to several types.
+    pub fn clone_as<T: DeserializeOwned>(&self) -> Result<T> {
+        Self { json_path: self.json_path.clone(), values: self.values.clone(), _memory: None }
+            .decode()
+    }
+
     /// Decodes the whole object as a `T` and converts it to the cluster API's type.
     pub fn convert<T: DeserializeOwned + Mirror>(self) -> Result<T::Api> {
         Ok(self.decode::<T>()?.into_api()?)
@@ -135,61 +141,14 @@ impl Fields {
         self.read(key)
     }
 
-    /// Reads an optional integer. Fails if it is out of range for `T`.
-    pub fn number<T: DeserializeOwned>(&mut self, key: &str) -> Result<Option<T>> {
-        self.read(key)
-    }
-
-    /// Reads an optional object.
-    pub fn optional_object(&mut self, key: &str) -> Result<Option<Fields>> {
-        if self.has(key) { self.object(key).map(Some) } else { Ok(None) }
-    }
-
     /// Reads an object. Defaults to empty.
     pub fn object(&mut self, key: &str) -> Result<Fields> {
         Fields::new(self.field_path(key), self.take(key))
     }
 
-    /// Reads an array of objects.
-    pub fn objects(&mut self, key: &str) -> Result<Vec<Fields>> {
-        let path = self.field_path(key);
-        let items = self.read::<Vec<Value>>(key)?.into_iter().enumerate();
-        items.map(|(index, item)| Fields::new(format!("{path}[{index}]"), item)).collect()
-    }
-
-    /// Reads a map in which each value is an object or an array of objects.
-    pub fn named_objects(&mut self, key: &str) -> Result<Vec<(String, Vec<Fields>)>> {
-        let path = self.field_path(key);
-        let map: BTreeMap<String, Value> = self.read(key)?;
-
-        let mut entries = Vec::new();
-        for (name, value) in map {
-            let values = match value {
-                Value::Null => Vec::new(),
-                Value::Array(items) => items,
-                value => vec![value],
-            };
-
-            let path = format!("{path}.{name}");
-            let objects = values.into_iter().map(|value| Fields::new(path.clone(), value));
-            entries.push((name, objects.collect::<Result<_>>()?));
-        }
-        Ok(entries)
-    }
-
     /// Reads an array of strings. A single string is treated as a one-element array, as in Docker's
     /// `Cmd`.
     pub fn strings(&mut self, key: &str) -> Result<Vec<String>> {
-        self.read(key)
-    }
-
-    /// Reads an array of string arrays.
-    pub fn string_lists(&mut self, key: &str) -> Result<Vec<Vec<String>>> {
-        self.read(key)
-    }
-
-    /// Reads a string map, such as labels.
-    pub fn string_map(&mut self, key: &str) -> Result<BTreeMap<String, String>> {
         self.read(key)
     }
 
@@ -213,19 +172,18 @@ mod tests {
     fn keys_are_case_insensitive_and_null_is_absent() {
         let mut spec = fields(json!({"name": "web", "LABELS": {"a": "b"}, "Mode": null}));
         assert_eq!(spec.string("Name").unwrap(), "web");
-        assert_eq!(spec.string_map("Labels").unwrap()["a"], "b");
+        assert_eq!(spec.take("Labels")["a"], "b");
         assert!(!spec.has("Mode") && spec.object("Mode").unwrap().string("x").unwrap().is_empty());
     }
 
     #[test]
     fn type_errors_include_field_path() {
-        let mut spec = fields(json!({"A": {"B": [{"C": 1}]}}));
-        let mut inner = spec.object("A").unwrap().objects("B").unwrap().remove(0);
-        let message = inner.string("C").unwrap_err().message;
-        assert_eq!(message, "invalid JSON: A.B[0].C must be a string, not a number");
+        let mut spec = fields(json!({"A": {"B": ["x", 1]}}));
+        let message = spec.object("A").unwrap().strings("B").unwrap_err().message;
+        assert_eq!(message, "invalid JSON: A.B[1] must be a string, not a number");
         for (value, actual) in [(json!(300), "300"), (json!(1.5), "1.5"), (json!("1"), "a string")]
         {
-            let message = fields(json!({"N": value})).number::<u8>("N").unwrap_err().message;
+            let message = fields(json!({"N": value})).read::<u8>("N").unwrap_err().message;
             let expected = "invalid JSON: N must be an integer from 0 to 255, not ";
             assert_eq!(message.strip_prefix(expected), Some(actual), "{message}");
         }

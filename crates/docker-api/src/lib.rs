@@ -38,6 +38,7 @@ mod error;
 mod events;
 mod execs;
 mod fields;
+mod go_http;
 mod hijack;
 mod legacy_fields;
 mod list;

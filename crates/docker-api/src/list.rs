@@ -66,7 +66,7 @@ fn serialize_chunks<T>(
         }
 
         if chunk_index + 1 == count {
-            buffer.push(b']');
+            buffer.extend_from_slice(b"]\n");
         }
 
         // Use this chunk's size as the capacity hint for the next one.

@@ -1,5 +1,7 @@
 //! Container log streaming. Each line is sent as a frame with an 8-byte header containing the
 //! stream ID and length. Output from containers with a TTY is not framed.
+//!
+//! In Docker: <https://github.com/moby/moby/blob/v28.5.2/pkg/stdcopy/stdcopy.go>.
 
 use std::collections::{BTreeMap, HashMap};
 use std::convert::Infallible;

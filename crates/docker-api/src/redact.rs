@@ -89,9 +89,7 @@ fn remove_contents(inspect: &mut ContainerInspect) {
 
 /// Removes the settings of a standalone container that can hold credentials.
 fn remove_mounts_and_log_options(inspect: &mut ContainerInspect) {
-    // Mounts and log options are stored as sent by the client, so keys that hold credentials may
-    // have any capitalization. Remove them entirely. The top-level `Mounts` has no options and is
-    // not redacted.
+    // The top-level `Mounts` has no options and is not redacted.
     for (pointer, empty) in [("/Mounts", json!([])), ("/LogConfig/Config", json!({}))] {
         if let Some(value) = inspect.host_config.pointer_mut(pointer) {
             *value = empty;

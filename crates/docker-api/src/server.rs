@@ -19,6 +19,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use swarm_budget::{Account, Protocol};
+use swarm_request_target::{Escaped, SharedFraming};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::UnixStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -144,8 +145,12 @@ pub async fn serve_connection<S>(
     let detects_hangup = hangup_socket.is_some();
     let hangup = Hangup::new(hangup_socket);
 
+    let framing = SharedFraming::default();
+    let stream = Escaped::new(stream, framing.clone());
+
     let upgrade_hangup = hangup.clone();
     let service = service_fn(move |mut request: Request<Incoming>| {
+        framing.note_request(&request);
         if request.headers().contains_key(UPGRADE) {
             request.extensions_mut().insert(upgrade_hangup.clone());
         }
@@ -153,12 +158,19 @@ pub async fn serve_connection<S>(
         is_busy.store(true, Ordering::Relaxed);
         let response = route_request(routes.clone(), account.clone(), DrainOnDrop::wrap(request));
         let is_busy = is_busy.clone();
-        async move { Ok::<_, Infallible>(mark_idle_when_sent(response.await, is_busy)) }
+        let framing = framing.clone();
+        async move {
+            let response = response.await;
+            framing.note_response(response.status());
+            Ok::<_, Infallible>(mark_idle_when_sent(response, is_busy))
+        }
     });
 
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
         .half_close(detects_hangup)
+        // As in Go, because scripts search for headers such as `Api-Version`.
+        .title_case_headers(true)
         .max_buf_size(MAX_BUFFER_SIZE)
         .header_read_timeout(IDLE_TIMEOUT)
         .serve_connection(TokioIo::new(stream), service)
@@ -278,6 +290,47 @@ mod tests {
             response.starts_with("HTTP/1.1 409 ") && response.ends_with("because"),
             "{response}"
         );
+    }
+
+    #[tokio::test]
+    async fn accepts_the_unencoded_query_of_docker_autoheal() {
+        let filters = |query: crate::query::Query| async move { query.get("filters").to_owned() };
+        let routes = Router::new().route("/containers/json", get(filters));
+        let (mut client, ..) = start_and_connect(routes).await;
+
+        let json = r#"{"health":["unhealthy"],"label":["autoheal=true"]}"#;
+        let head = format!("GET /containers/json?filters={json} HTTP/1.1\r\nHost: d\r\n");
+        let requests = format!("{head}\r\n{head}Connection: close\r\n\r\n");
+        client.write_all(requests.as_bytes()).await.unwrap();
+
+        let mut responses = String::new();
+        client.read_to_string(&mut responses).await.unwrap();
+        assert_eq!(responses.matches(json).count(), 2, "{responses}");
+    }
+
+    /// `docker exec` sends a body and then upgrades. Its stdin may look like a request.
+    #[tokio::test]
+    async fn input_after_an_upgrade_is_not_encoded() {
+        async fn echo(mut request: Request<Body>) -> impl IntoResponse {
+            let upgrade = hyper::upgrade::on(&mut request);
+            request.into_body().collect().await.unwrap();
+            tokio::spawn(async move {
+                let mut stream = TokioIo::new(upgrade.await.unwrap());
+                let mut input = [0; 9];
+                stream.read_exact(&mut input).await.unwrap();
+                stream.write_all(&input).await.unwrap();
+            });
+            (StatusCode::SWITCHING_PROTOCOLS, [(UPGRADE, "tcp")])
+        }
+        let (mut client, ..) = start_and_connect(Router::new().route("/", post(echo))).await;
+
+        let head = "POST / HTTP/1.1\r\nHost: d\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n";
+        let request = format!("{head}Content-Length: 2\r\n\r\n{{}}cat <a >b");
+        client.write_all(request.as_bytes()).await.unwrap();
+
+        let mut response = String::new();
+        client.read_to_string(&mut response).await.unwrap();
+        assert!(response.ends_with("\r\n\r\ncat <a >b"), "{response}");
     }
 
     #[tokio::test]

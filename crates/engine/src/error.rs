@@ -16,7 +16,7 @@ pub enum EngineError {
     #[error("container name {name} is already in use by container {id}")]
     AlreadyExists { name: String, id: String },
     /// A bind mount's source is missing on this node.
-    #[error("bind source path does not exist: {}", .0.display())]
+    #[error("invalid mount config for type \"bind\": bind source path does not exist: {}", .0.display())]
     BindSourceMissing(PathBuf),
     /// The image of an image mount is not in the store.
     #[error("no such image to mount: {0}")]

@@ -34,11 +34,12 @@ pub use engine::{
 };
 pub use error::EngineError;
 pub use log::{LogLine, LogOptions, LogStream};
-pub use runtime_config::RuntimeConfig;
+pub use runtime_config::{RuntimeConfig, UnknownRuntime};
 pub use signal::{InvalidSignal, parse_signal};
 pub use spec::*;
 pub use state::{CheckResult, Container, ContainerState, HealthLog, HealthState, Phase};
 pub use swarm_shim::exit::ExitStatus;
+pub use swarm_shim::oci_runtime::OciRuntime;
 pub use swarm_shim::path::clean_path;
 pub use swarm_shim::restricted_paths::RestrictedPaths;
 pub use swarm_shim::{cgroup, mount_flags, placeholder, plan, profile, ulimit, wire};

@@ -3,6 +3,8 @@
 //! A plugin is either found in a plugin directory (`discovery`) or registered by the component that
 //! runs it. Plugins are not trusted to respond: every request has a timeout and a size limit, and
 //! no request occupies a thread.
+//!
+//! In Docker: <https://github.com/moby/moby/blob/v28.5.2/pkg/plugins/client.go>.
 
 mod client;
 mod discovery;

@@ -138,6 +138,9 @@ pub struct ContainerSpec {
     pub restricted_paths: RestrictedPaths,
     /// OCI annotations, which hooks can read from the runtime configuration.
     pub annotations: BTreeMap<String, String>,
+    /// Name of the runtime, or empty for the node's default.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub runtime: String,
 }
 
 /// Membership in a group of containers that together cannot use more memory than the sum of their

@@ -75,6 +75,9 @@ pub struct CheckResult {
     pub code: i32,
     /// Truncated output of the command, or the error if it failed to start.
     pub output: String,
+    /// Whether the command is missing or is not executable.
+    #[serde(default)]
+    pub is_not_executable: bool,
 }
 
 /// A snapshot of one container.

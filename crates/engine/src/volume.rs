@@ -107,9 +107,19 @@ pub struct Volume {
     /// Set if the managers track the volume's location.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copy: Option<CopyId>,
+    #[serde(default)]
+    pub empty_maps: EmptyMaps,
     /// Data directory.
     #[serde(skip)]
     pub mountpoint: PathBuf,
+}
+
+/// The maps of a volume that a client has sent empty instead of leaving them out. Docker reports
+/// such a map as `{}` instead of `null`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EmptyMaps {
+    pub labels: bool,
+    pub options: bool,
 }
 
 impl Volume {
@@ -184,6 +194,26 @@ impl VolumeStore {
         let store = self.clone();
         let name = name.to_owned();
         spawn_blocking(move || store.ensure_exists(&name, labels, options, false)).await?
+    }
+
+    /// Records which maps of an existing volume were sent empty, and returns the volume.
+    pub async fn set_empty_maps(
+        &self,
+        name: &str,
+        empty_maps: EmptyMaps,
+    ) -> Result<Volume, EngineError> {
+        let store = self.clone();
+        let name = name.to_owned();
+        spawn_blocking(move || {
+            let lock = store.volume_lock(&name);
+            let _guard = lock.lock();
+
+            let volume = Volume { empty_maps, ..store.load(&name)? };
+            record::write(&store.root.join(&name), &volume)
+                .map_err(EngineError::io(format!("create volume {name}")))?;
+            Ok(volume)
+        })
+        .await?
     }
 
     /// Returns the volume named `name`, or [`EngineError::VolumeNotFound`] if it does not exist.
@@ -325,6 +355,7 @@ impl VolumeStore {
                 created_at: swarm_shim::exit::now_nanos(),
                 anonymous,
                 copy: None,
+                empty_maps: EmptyMaps::default(),
                 mountpoint: self.root.join(name).join(VOLUME_DATA_DIR),
             },
         };

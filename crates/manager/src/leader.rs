@@ -7,7 +7,7 @@ pub(crate) mod dispatcher;
 pub(crate) mod logs;
 pub(crate) mod proxy;
 mod release_check;
-mod standby;
+mod spare_managers;
 pub(crate) mod state;
 pub(crate) mod term;
 mod transfer;

@@ -103,8 +103,14 @@ pub async fn run(
         DockerApi::serve(&host, router.clone(), containers.clone(), plugins, support).await?;
     crate::reload::spawn(&host, hangups, docker.api.clone());
     let webhooks = crate::gitops::start(&membership, router.clone());
-    let remote_ports =
-        remote_access::serve(&host, router.clone(), docker.handler.clone(), webhooks).await?;
+    let remote_ports = remote_access::serve(
+        &host,
+        membership.clone(),
+        router.clone(),
+        docker.handler.clone(),
+        webhooks,
+    )
+    .await?;
 
     // Serve the local socket last, so that a response implies that the Docker API sockets exist.
     // Earlier connections wait in the backlog.

@@ -2,7 +2,7 @@
 //! it, and `leave` exits it.
 //!
 //! A node has at most one membership. While its keys are locked, the node only waits for
-//! `swarmctl unlock`.
+//! `swarmctl cluster unlock`.
 
 mod announce;
 mod certificate;
@@ -56,6 +56,7 @@ impl Membership {
         let membership =
             Self { host, member: Mutex::default(), locked_state: parking_lot::Mutex::default() };
         let host = &membership.host;
+        unlock::unlock_after_upgrade(host);
 
         match load_identity_and_settings(&host.state_dir)? {
             (Some(stored), Some(settings)) => {
@@ -64,7 +65,9 @@ impl Membership {
                         let member = Member::resume(host, identity, settings).await?;
                         *membership.member.lock().await = Some(member);
                     }
-                    None => tracing::warn!("manager is locked; run 'swarmctl unlock' to unlock it"),
+                    None => tracing::warn!(
+                        "manager is locked; run 'swarmctl cluster unlock' to unlock it"
+                    ),
                 }
             }
             (None, None) => {}

@@ -52,6 +52,7 @@ impl NodeNetwork {
             run_dir: args.run_dir.join("net"),
             tunnel_command: helper_command(args, wireguard),
             manage_firewall: args.network.iptables,
+            fast_path: args.network.fast_path,
             state_dir: state_dir.clone(),
         });
 
@@ -115,6 +116,7 @@ struct DataPlane {
     run_dir: PathBuf,
     tunnel_command: Vec<OsString>,
     manage_firewall: bool,
+    fast_path: bool,
     state_dir: StateDir,
 }
 
@@ -141,6 +143,7 @@ impl DataPlane {
             tunnel_command: self.tunnel_command.clone(),
             host_netns: None,
             manage_firewall: self.manage_firewall,
+            fast_path: self.fast_path,
             is_cluster_member: self.state_dir.has_membership(),
         };
 

@@ -224,7 +224,7 @@ async fn describe_member(info: &mut InfoResponse, member: &Member) {
 
     if let Some(reason) = session.removal_reason {
         info.set_state(LocalState::Error);
-        info.error = format!("{reason}: run 'swarmctl leave' before joining again");
+        info.error = format!("{reason}: run 'swarmctl cluster leave' before joining again");
     }
 
     info.node_id.clone_from(&identity.node_id);

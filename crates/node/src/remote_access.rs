@@ -22,9 +22,10 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use crate::address::listen::listen;
+use crate::address::listen::{MissingAddress, listen};
 use crate::args::PortArg;
 use crate::host::Host;
+use crate::membership::Membership;
 use crate::server::router::Router;
 use crate::{docker, ui};
 
@@ -59,7 +60,8 @@ impl Check<UnboundPorts> for RemotePorts {
         for (port, error) in ports.0.lock().iter() {
             let object = Object::named("port", format!("{port}/tcp"));
             let cause = format!("cannot be opened for remote access: {error}");
-            let remedy = "free the port on that node, or select another one with 'swarmctl update' \
+            let remedy = "free the port on that node, or select another one with \
+                          'swarmctl cluster update' \
                           and --remote-api or --remote-ui";
             report.add(&REMOTE_PORT_UNAVAILABLE, object, cause, remedy);
         }
@@ -70,12 +72,18 @@ impl Check<UnboundPorts> for RemotePorts {
 /// if a port of the node's own configuration cannot be bound.
 pub async fn serve(
     host: &Arc<Host>,
+    membership: Arc<Membership>,
     router: Router,
     docker: ApiServer,
     webhooks: Webhooks,
 ) -> Result<JoinHandle<()>> {
-    let ports =
-        Arc::new(Ports { host: host.clone(), router: Mutex::new(router), docker, webhooks });
+    let ports = Arc::new(Ports {
+        host: host.clone(),
+        membership,
+        router: Mutex::new(router),
+        docker,
+        webhooks,
+    });
     let mut tasks = JoinSet::new();
 
     for (flag, purpose, address) in configured_ports(host) {
@@ -134,6 +142,7 @@ fn restriction(configured: &[PortArg], port: u16) -> Option<&'static str> {
 /// The state that the servers of the ports share.
 struct Ports {
     host: Arc<Host>,
+    membership: Arc<Membership>,
     /// The gRPC services are not `Sync`; the lock is held only to clone them.
     router: Mutex<Router>,
     docker: ApiServer,
@@ -194,10 +203,9 @@ impl Ports {
 
     async fn bind_when_free(&self, port: u16) -> TcpListener {
         let address = SocketAddr::from((Ipv4Addr::UNSPECIFIED, port));
-        let may_be_missing = false;
 
         loop {
-            match listen(address, may_be_missing) {
+            match listen(address, MissingAddress::Reject) {
                 Ok(listener) => return listener,
                 Err(error) => {
                     self.host.unbound_ports.0.lock().insert(port, error.to_string());
@@ -217,7 +225,9 @@ impl Ports {
                 docker::serve_port(host, handler, router, listener, access, closed).await;
             }
             Purpose::Ui => {
-                ui::serve_port(host, router, self.webhooks.clone(), listener, closed).await;
+                let membership = self.membership.clone();
+                ui::serve_port(host, membership, router, self.webhooks.clone(), listener, closed)
+                    .await;
             }
         }
     }

@@ -1,6 +1,6 @@
 //! Host shutdown: stops tasks, standalone containers and plugins, in that order, while the host's
-//! network and mounts still exist, and waits for the last standby passes. The daemon keeps running
-//! afterwards, so that a manager votes for as long as possible.
+//! network and mounts still exist, and waits for the last standby refreshes. The daemon keeps
+//! running afterwards, so that a manager votes for as long as possible.
 
 pub mod command;
 
@@ -98,7 +98,7 @@ impl Shutdown {
             }
             self.containers.stop_all().await;
             if let Some(agent) = &agent {
-                agent.wait_for_last_passes().await;
+                agent.wait_for_last_refreshes().await;
             }
         };
         if timeout(STOP_TIMEOUT, stop).await.is_err() {

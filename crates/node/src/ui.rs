@@ -1,21 +1,20 @@
-//! Serves the web UI to remote browsers. Users are the API clients on the managers' allow list, and
-//! their requests take the same path as `swarmctl` requests.
+//! Serves the web UI to remote browsers. Each user is an API client on the managers' allow
+//! list, whose requests take the same path as `swarmctl` requests.
+
+mod authenticator;
 
 use std::io;
-use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use parking_lot::Mutex;
-use swarm_agent::session_state::SessionState;
-use swarm_api::{ApiClient, time};
+use swarm_api::Certificate;
 use swarm_budget::{Budgets, Tier, address_key};
-use swarm_ca::{ApiTls, Caller, ClientInfo, verify_signature};
+use swarm_ca::{ApiTls, Caller};
 use swarm_client::Client;
 use swarm_gitops::Webhooks;
-use swarm_web_ui::{
-    AuthenticationError, Authenticator, BusyFlag, Deployer, Proof, Server, ServerConfig, User,
-};
+use swarm_raft_store::View;
+use swarm_web_ui::{BusyFlag, Deployer, Server, ServerConfig};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -25,7 +24,9 @@ use tonic::body::Body;
 use tonic::codegen::http::Request;
 use tower::ServiceExt;
 
+use self::authenticator::ClientAuthenticator;
 use crate::host::Host;
+use crate::membership::Membership;
 use crate::server::clients::ClientService;
 use crate::server::router::Router;
 
@@ -39,24 +40,54 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay before retrying a failed `accept`.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
+/// The sources of the web UI's certificates and settings.
+#[derive(Clone)]
+struct Site {
+    /// Has the node's own certificate, once the managers have issued it.
+    tls: watch::Receiver<Option<ApiTls>>,
+    membership: Arc<Membership>,
+}
+
+impl Site {
+    /// Returns this manager's copy of the store, which is available without a leader.
+    async fn view(&self) -> Option<View> {
+        let manager = self.membership.member().await?.manager().await?;
+        Some(manager.store().view())
+    }
+
+    async fn handshake(&self, tls: &ApiTls, tcp: TcpStream) -> io::Result<TlsStream<TcpStream>> {
+        // Disable Nagle's algorithm to keep terminal input responsive.
+        tcp.set_nodelay(true)?;
+        let certificate = self.view().await.and_then(|view| host_certificate(&view));
+        tls.accept_browser(tcp, certificate.as_ref()).await
+    }
+}
+
+/// Returns the certificate that the leader maintains for the hostname of the web UI.
+fn host_certificate(view: &View) -> Option<Certificate> {
+    let (host, _) = view.cluster()?.ui_site()?;
+    view.by_name::<Certificate>(host).cloned()
+}
+
 /// Serves the web UI and `webhooks` until `closed` is canceled, which also ends all sessions. RPCs
 /// are sent to `router`.
 pub async fn serve_port(
     host: &Host,
+    membership: Arc<Membership>,
     router: Router,
     webhooks: Webhooks,
     listener: TcpListener,
     closed: CancellationToken,
 ) {
-    let server = new_server(host, router, closed.clone());
-    let tls = host.api_tls.subscribe();
+    let site = Site { tls: host.api_tls.subscribe(), membership };
+    let server = new_server(host, site.clone(), router, closed.clone());
     let budgets = host.budgets.clone();
 
-    let accept_loop = accept_connections(listener, tls, server, webhooks, budgets, closed.clone());
+    let accept_loop = accept_connections(listener, site, server, webhooks, budgets, closed.clone());
     closed.run_until_cancelled(accept_loop).await;
 }
 
-fn new_server(host: &Host, router: Router, closed: CancellationToken) -> Server {
+fn new_server(host: &Host, site: Site, router: Router, closed: CancellationToken) -> Server {
     let local_service = router.clone().map_request(|mut request: Request<Body>| {
         request.extensions_mut().insert(Caller::Local);
         request
@@ -64,12 +95,8 @@ fn new_server(host: &Host, router: Router, closed: CancellationToken) -> Server 
     let local_client = Client::in_process(local_service);
 
     let service = Mutex::new(ClientService { router, session: host.session.subscribe() });
-    let authenticator = ClientAuthenticator {
-        service,
-        session: host.session.subscribe(),
-        tls: host.api_tls.subscribe(),
-        closed,
-    };
+    let authenticator =
+        ClientAuthenticator { service, session: host.session.subscribe(), site, closed };
 
     // The server spawns its page rendering tasks on the current runtime, so enter the runtime for
     // browsers.
@@ -85,7 +112,7 @@ fn new_server(host: &Host, router: Router, closed: CancellationToken) -> Server 
 /// Accepts browser connections once the managers have issued a certificate.
 async fn accept_connections(
     listener: TcpListener,
-    tls: watch::Receiver<Option<ApiTls>>,
+    site: Site,
     server: Server,
     webhooks: Webhooks,
     budgets: Budgets,
@@ -104,18 +131,19 @@ async fn accept_connections(
             }
         };
 
-        let tls = tls.borrow().clone();
+        let tls = site.tls.borrow().clone();
         let Some(permit) = limit.acquire(address_key(remote.ip())) else { continue };
         let Some(tls) = tls else { continue };
 
         let server = server.clone();
+        let site = site.clone();
         let evicted = permit.activity.evicted.clone();
         let account =
             budgets.account(swarm_budget::Caller::from_address(Tier::AnonymousHttp, remote.ip()));
         let hooks = webhooks.routes(address_key(remote.ip()));
 
         let connection = account.run(async move {
-            if let Ok(Ok(stream)) = timeout(HANDSHAKE_TIMEOUT, handshake(&tls, tcp)).await {
+            if let Ok(Ok(stream)) = timeout(HANDSHAKE_TIMEOUT, site.handshake(&tls, tcp)).await {
                 // A connection is not evicted while a logged-in user has a request on it, including
                 // an event stream.
                 let busy = BusyFlag(permit.activity.busy_flag());
@@ -126,60 +154,4 @@ async fn accept_connections(
         let connection = evicted.run_until_cancelled_owned(connection);
         tokio::spawn(closed.clone().run_until_cancelled_owned(connection));
     }
-}
-
-async fn handshake(tls: &ApiTls, tcp: TcpStream) -> io::Result<TlsStream<TcpStream>> {
-    // Disable Nagle's algorithm to keep terminal input responsive.
-    tcp.set_nodelay(true)?;
-    tls.accept_browser(tcp).await
-}
-
-/// Authenticates users against the managers' client allow list.
-struct ClientAuthenticator {
-    /// The gRPC services are not `Sync`; the lock is held only to clone them.
-    service: Mutex<ClientService>,
-    session: watch::Receiver<SessionState>,
-    tls: watch::Receiver<Option<ApiTls>>,
-    /// Canceled when the port is closed. Terminals outlive their HTTP connections.
-    closed: CancellationToken,
-}
-
-impl Authenticator for ClientAuthenticator {
-    fn is_server_name(&self, name: &str) -> bool {
-        self.tls.borrow().as_ref().is_some_and(|tls| tls.is_valid_for(name))
-    }
-
-    fn authenticate(
-        &self,
-        proof: &Proof,
-        remote_addr: Option<SocketAddr>,
-    ) -> Result<User, AuthenticationError> {
-        let message = proof.message.as_bytes();
-        let digest = verify_signature(&proof.certificate, message, &proof.signature);
-        let digest = digest.map_err(|error| AuthenticationError::InvalidProof(error.into()))?;
-
-        let session = self.session.clone();
-        let client = find_client(&session.borrow(), &digest);
-        let client = client.ok_or(AuthenticationError::UnknownClient)?;
-
-        let info = ClientInfo { cert_digest: digest.clone(), remote_addr };
-        let service = self.service.lock().clone().map_request(move |mut request: Request<Body>| {
-            request.extensions_mut().insert(info.clone());
-            request
-        });
-
-        let connection = Client::in_process(service).into();
-        let closed = self.closed.clone();
-        let is_revoked =
-            move || closed.is_cancelled() || find_client(&session.borrow(), &digest).is_none();
-        Ok(User::for_client(client, connection).with_revocation(is_revoked))
-    }
-}
-
-/// Returns the client with this certificate digest, unless it was removed or has expired.
-fn find_client(session: &SessionState, digest: &str) -> Option<ApiClient> {
-    let client = session.find_api_client(|client| client.digest == digest)?;
-    let expires_at = client.expires_at.as_ref().map_or(0, time::to_nanos);
-    let has_expired = client.expired || time::unix_nanos(SystemTime::now()) >= expires_at;
-    if has_expired { None } else { Some(client.clone()) }
 }

@@ -62,6 +62,7 @@ async fn measure(dir: &std::path::Path, pins: &[std::path::PathBuf; 2]) -> Bench
         tunnel_command: vec![],
         host_netns: Some(pins[0].clone()),
         manage_firewall: true,
+        fast_path: true,
         is_cluster_member: false,
     })
     .await?;

@@ -21,9 +21,11 @@
 //! - `port_owner`: the owners of the node's ports.
 //! - [`floating`]: addresses that move between the nodes of a LAN.
 //! - [`gateway_link`]: the path between the containers of two clusters during a migration.
+//! - `fast_path`: BPF programs that shorten the way of packets between nodes.
 //! - `firewall`: accept rules in the host's firewall.
 //! - `tunnel`: the process for encrypted networks; `probe`: connectivity checks between nodes.
 //! - `netfilter`, [`netlink`], [`kernel`]: Linux kernel interfaces.
+//! - `host_alias`: the address 172.17.0.1, at which containers reach the host.
 //! - `id_layout`: the host IDs of container user namespaces.
 //! - `record`: state persisted across restarts; `naming`, `uplink`: names and addresses of created
 //!   objects.
@@ -31,9 +33,11 @@
 pub mod boot;
 mod change;
 mod error;
+mod fast_path;
 mod firewall;
 pub mod floating;
 pub mod gateway_link;
+mod host_alias;
 mod id_layout;
 pub mod kernel;
 mod lan;
@@ -62,6 +66,7 @@ pub use self::kernel::snmp::forwarded_packets;
 pub use self::network::underlay::encapsulation;
 pub use change::{Change, ObjectKind, summarize_changes};
 pub use error::NetError;
+pub use fast_path::{Fallback, FastPathCounters, FastPathStatus};
 pub use firewall::FirewallBlock;
 pub use id_layout::{HostIds, IdMappings, UsernsConfig};
 pub use lan::{IpvlanFlag, IpvlanMode, LanKind, LanOptions, MacvlanMode};

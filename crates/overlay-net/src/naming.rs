@@ -14,6 +14,8 @@ use crate::netlink::link::{Mac, NAME_MAX};
 pub(crate) const UPLINK_PREFIX: &str = "swarmd";
 /// Name of the uplink inside a network's namespace.
 pub(crate) const UPLINK_PEER: &str = "up0";
+/// Name of the fast path's veth inside a network's namespace.
+pub(crate) const SHORTCUT_PEER: &str = "fast0";
 /// Name prefix of container veths in a network's namespace.
 pub(crate) const VETH_PREFIX: &str = "c";
 /// Name prefix of links inside a container's namespace.
@@ -25,6 +27,14 @@ pub(crate) const ROUTER_MAC: Mac = [0x02, 0x53, 0x57, 0x41, 0x52, 0x4d];
 /// Returns the name of the host side of a network's uplink.
 pub(crate) fn uplink(network: &str) -> String {
     let mut name = format!("{UPLINK_PREFIX}{}", short_hash(&[network]));
+    name.truncate(NAME_MAX);
+    name
+}
+
+/// Returns the name of the host side of a network's shortcut. It has the prefix of the uplinks,
+/// which the host's network manager leaves alone.
+pub(crate) fn shortcut(network: &str) -> String {
+    let mut name = format!("{UPLINK_PREFIX}s{}", short_hash(&[network]));
     name.truncate(NAME_MAX);
     name
 }

@@ -31,11 +31,12 @@ pub(crate) use self::routing::{KernelState, ReplacedState};
 pub(crate) use self::ruleset::{NodeRuleInputs, assign_uplink_ports, ruleset};
 use crate::change::{Changes, ObjectKind};
 use crate::error::{Context, NetError, Result};
+use crate::host_alias;
 use crate::kernel::netns::NetNs;
 use crate::kernel::{netns, sysctl, tap};
 use crate::naming;
 use crate::netfilter::batch::Batch;
-use crate::netfilter::conntrack::ConntrackTable;
+use crate::netfilter::conntrack::{ConntrackTable, ContainerFlows};
 use crate::netfilter::nftables::{Nftables, TableState};
 use crate::netlink::link::{Link, Links, Route, Veth, Vxlan};
 use crate::netlink::watch::Watch;
@@ -301,12 +302,14 @@ impl Network {
         self.nftables.capture_inventory().await
     }
 
+    pub fn container_flows(&self) -> ContainerFlows {
+        ContainerFlows { table: self.conntrack.clone(), has_ipv6: self.record.ipv6.is_some() }
+    }
+
     /// Deletes the conntrack entries of removed containers.
     async fn delete_flows(&self, removed: Vec<Ipv4Addr>) -> Result<()> {
         if !removed.is_empty() {
-            self.conntrack
-                .delete(move |flow| removed.iter().any(|address| flow.involves(*address)))
-                .await?;
+            self.container_flows().delete(removed).await?;
         }
         Ok(())
     }
@@ -487,6 +490,11 @@ impl Network {
             changes.record(ObjectKind::Route, confined_end);
         }
 
+        if self.record.has_host_alias
+            && host_alias::ensure(&host.links, self.ns(), link, self.record.slot).await?
+        {
+            changes.record(ObjectKind::Address, host_alias::ADDRESS);
+        }
         if self.record.has_ipv6_egress() {
             self.ensure_ipv6_uplink(host, link, changes).await?;
         }
@@ -494,6 +502,14 @@ impl Network {
             self.ensure_host_routes(host, link, changes).await?;
         }
         Ok(())
+    }
+
+    /// Removes the host alias from the uplink, if the record says that the uplink has it.
+    pub async fn remove_host_alias(&self, host: &Host) -> Result<()> {
+        if !self.record.has_host_alias {
+            return Ok(());
+        }
+        host_alias::remove(&host.links, &naming::uplink(&self.record.id), self.record.slot).await
     }
 
     /// Adds host routes to the container subnets.
@@ -505,7 +521,8 @@ impl Network {
     ) -> Result<()> {
         let gateway = uplink::network_end(self.record.slot);
         for subnet in self.record.subnets() {
-            let Some(first_host) = subnet.hosts().next() else { continue };
+            let first_host = subnet.hosts().find(|address| *address != host_alias::ADDRESS);
+            let Some(first_host) = first_host else { continue };
             let route = host.links.lookup_route(first_host).await.ok();
             // The subnet has two routes: one through the gateway, and a fallback without a gateway
             // that only reserves the subnet. If the gateway route was deleted, the lookup finds the

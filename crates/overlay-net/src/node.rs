@@ -12,6 +12,7 @@
 //! - `listeners`: the ports of other programs; `relays`: ports on IPv6 addresses.
 //! - `host_rules`: the nftables rules of the host namespace.
 //! - `policy`: network policies.
+//! - `fast_path`: keeps the BPF programs in step with the networks.
 //! - `flows`: observes connections and dropped packets.
 //! - `forwarding`: IP forwarding in the host namespace.
 //! - `sockets`: sockets inside container namespaces.
@@ -20,6 +21,7 @@
 //! - `repair`: detects and corrects external modifications.
 
 mod attach;
+mod fast_path;
 mod flows;
 mod forwarding;
 mod host;
@@ -72,6 +74,7 @@ pub use self::sandbox::SandboxConfig;
 use self::sockets::ResolverSockets;
 use crate::change::{Changes, ObjectKind};
 use crate::error::{NetError, Result};
+use crate::fast_path::FastPath;
 use crate::firewall::HostFirewall;
 use crate::kernel::netns::NetNs;
 use crate::naming;
@@ -112,6 +115,8 @@ pub struct NetConfig {
     pub host_netns: Option<PathBuf>,
     /// Whether to add accept rules for container traffic to the host's firewall.
     pub manage_firewall: bool,
+    /// Whether BPF programs may shorten the way of packets.
+    pub fast_path: bool,
     /// Whether the node is already in a cluster. It then protects its own services from confined
     /// tasks without waiting for [`NodeNet::set_policies`].
     pub is_cluster_member: bool,
@@ -166,6 +171,7 @@ struct State {
     peer_claims: PeerClaims,
     policy: PolicyState,
     forwarding: Forwarding,
+    fast_path: FastPath,
     /// Conntrack table of the host namespace.
     conntrack: ConntrackTable,
     /// Connection to nftables in the host namespace.
@@ -176,6 +182,8 @@ struct State {
     watch: Watch,
     /// Cached result of [`NodeNet::host_routes`].
     host_routes: (Watch, Vec<Ipv4Net>),
+    /// See [`NodeNet::enable_host_alias`].
+    is_host_alias_enabled: bool,
 }
 
 /// Source of the current state that a table is compared against.
@@ -293,6 +301,7 @@ impl NodeNet {
         let network = state.network_mut(&table.id)?;
         network.remove_replaced(replaced, &current, changes).await?;
         network.kernel_state = Some(current);
+        state.fast_path.invalidate_flows();
         Ok(())
     }
 
@@ -412,14 +421,23 @@ impl NodeNet {
         let is_new = !state.networks.contains_key(&table.id);
         let mtu = self.inner.underlay.container_mtu(&self.inner.host.links, table, is_new).await?;
         let egress_mtu = self.inner.underlay.egress_limit(table, mtu).await;
+        let has_host_alias = !table.internal && self.can_use_host_alias(state).await?;
+        let new_record = |slot| NetworkRecord {
+            egress_mtu,
+            has_host_alias,
+            ..NetworkRecord::new(table, mtu, slot)
+        };
 
         if let Some(network) = state.networks.get_mut(&table.id) {
             if network.ns().pin(&self.inner.records.network_pin(&table.id))? {
                 changes.record(ObjectKind::Namespace, &table.id);
             }
 
-            let record =
-                NetworkRecord { egress_mtu, ..NetworkRecord::new(table, mtu, network.record.slot) };
+            if !has_host_alias {
+                network.remove_host_alias(&self.inner.host).await?;
+            }
+
+            let record = new_record(network.record.slot);
             let is_unchanged = record == network.record;
             if !is_unchanged {
                 self.inner.records.update_network(&record).await?;
@@ -430,7 +448,7 @@ impl NodeNet {
 
         let used_slots = state.networks.values().map(|network| network.record.slot).collect();
         let slot = uplink::allocate_slot(&used_slots)?;
-        let record = NetworkRecord { egress_mtu, ..NetworkRecord::new(table, mtu, slot) };
+        let record = new_record(slot);
         self.inner.records.save_network(&record).await?;
 
         let pin = self.inner.records.network_pin(&table.id);
@@ -516,7 +534,9 @@ impl State {
         };
         let rules = ruleset(&network.record, table, node);
         self.network_mut(id)?.set_rules(rules, changes).await?;
-        self.end_unconfined_connections(id).await
+        let result = self.end_unconfined_connections(id).await;
+        self.fast_path.invalidate_flows();
+        result
     }
 }
 

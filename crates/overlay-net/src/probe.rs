@@ -6,6 +6,7 @@ pub(crate) mod spoof;
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddrV4, UdpSocket as StdSocket};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::net::UdpSocket;
@@ -13,6 +14,7 @@ use tokio::time::{Instant, timeout_at};
 
 pub(crate) use self::echo::EchoServer;
 use crate::error::{Context, Result};
+use crate::fast_path::{Fallback, FastPathStatus, Peers};
 use crate::kernel::capture::Capture;
 use crate::kernel::netns::NetNs;
 use crate::probe_retry::{BATCH_INTERVAL, BATCH_SIZE, Retry};
@@ -55,6 +57,7 @@ pub struct PathReport {
     pub mtu: u32,
     /// Whether the node accepted a spoofed frame from outside the network.
     pub accepts_spoofed: bool,
+    pub fast_path: FastPathStatus,
 }
 
 /// Parameters of a network probe.
@@ -70,6 +73,8 @@ pub(crate) struct Probe {
     pub node_address: Ipv4Addr,
     /// Peers to probe.
     pub targets: Vec<Target>,
+    /// The peers of the network's fast path.
+    pub shortcut: Result<Arc<Peers>, Fallback>,
     /// Destination UDP ports for spoofed frames.
     pub spoof_ports: [u16; 2],
 }
@@ -87,6 +92,26 @@ pub(crate) struct Target {
 
 impl Probe {
     pub async fn run(self) -> Result<ProbeReport> {
+        let (report, fast_paths) = tokio::join!(self.test_standard_path(), self.test_fast_path());
+        let mut report = report?;
+        for (path, fast_path) in report.paths.iter_mut().zip(fast_paths) {
+            path.fast_path = fast_path;
+        }
+        Ok(report)
+    }
+
+    /// Returns the status of the fast path to each target.
+    async fn test_fast_path(&self) -> Vec<FastPathStatus> {
+        let mut status = match &self.shortcut {
+            Ok(peers) => peers.status().await,
+            Err(reason) => return vec![Err(reason.clone()); self.targets.len()],
+        };
+
+        let found = self.targets.iter().map(|target| status.remove(&target.node_address));
+        found.map(|status| status.unwrap_or(Err(Fallback::UnconfirmedPeer))).collect()
+    }
+
+    async fn test_standard_path(&self) -> Result<ProbeReport> {
         let marker: [u8; MARKER_LEN] = rand::random();
         let operation = || "probe network".to_owned();
 
@@ -99,7 +124,7 @@ impl Probe {
         let socket = socket.and_then(UdpSocket::from_std).context(operation)?;
 
         let mut session = ProbeSession {
-            probe: &self,
+            probe: self,
             socket,
             marker,
             spoof_marker: rand::random(),
@@ -127,7 +152,13 @@ fn bind(address: Ipv4Addr) -> io::Result<StdSocket> {
 
 impl PathReport {
     fn new(target: &Target) -> Self {
-        Self { node_id: target.node_id.clone(), round_trip: None, mtu: 0, accepts_spoofed: false }
+        Self {
+            node_id: target.node_id.clone(),
+            round_trip: None,
+            mtu: 0,
+            accepts_spoofed: false,
+            fast_path: Err(Fallback::Unreachable),
+        }
     }
 }
 

@@ -65,6 +65,9 @@ pub(crate) struct NetworkRecord {
     pub internal: bool,
     /// Whether the host has routes to the network's containers.
     pub reachable: bool,
+    /// Whether the uplink has the [host alias](crate::host_alias).
+    #[serde(default)]
+    pub has_host_alias: bool,
     pub ingress: bool,
     pub encrypted: bool,
     /// Uplink slot number.
@@ -241,6 +244,7 @@ impl NetworkRecord {
             egress_mtu: None,
             internal: table.internal,
             reachable: table.host_reachable,
+            has_host_alias: false,
             ingress: table.ingress,
             encrypted: table.encrypted,
             slot,

@@ -185,6 +185,10 @@ pub struct Attachment {
     /// Set for a macvlan or ipvlan network, which has no table.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lan: Option<LanNetwork>,
+    /// Whether the network was added to a task that already existed. The ingress network then leaves
+    /// the default route where it is, so that the task's open connections survive.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub dynamic: bool,
 }
 
 impl Attachment {
@@ -197,6 +201,7 @@ impl Attachment {
             extra: Vec::new(),
             interface: InterfaceOptions::default(),
             lan: None,
+            dynamic: false,
         }
     }
 }

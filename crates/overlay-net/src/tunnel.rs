@@ -9,8 +9,9 @@ mod plan;
 mod process;
 
 use std::ffi::OsString;
-use std::io;
+use std::io::{self, Read};
 use std::net::{IpAddr, Ipv4Addr};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -77,6 +78,17 @@ pub(crate) struct Tunnel {
     socket_path: PathBuf,
     /// Notified after every reconciliation, which may have started the process.
     reconciled: Notify,
+}
+
+/// Makes the tunnel process keep files open, until `HOLD_TIME` after this value is dropped.
+#[derive(Debug)]
+pub(crate) struct Hold(UnixStream);
+
+impl Hold {
+    /// Returns whether the files are still held. They are not after the process was replaced.
+    pub fn is_active(&self) -> bool {
+        (&self.0).read(&mut [0]).is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
+    }
 }
 
 /// This node's local address, and the port on which it receives unencrypted overlay traffic.
@@ -193,6 +205,21 @@ impl Tunnel {
         let receive = move || ipc::receive_message::<Status>(&mut stream);
         let (status, _) = tokio::task::spawn_blocking(receive).await??;
         Ok(status.paths)
+    }
+
+    /// Passes `files` to the tunnel process, so that they outlive the daemon.
+    pub async fn hold(&self, files: Vec<OwnedFd>) -> io::Result<Hold> {
+        let path = self.socket_path.clone();
+        let send = move || {
+            let (ours, theirs) = UnixStream::pair()?;
+            ours.set_nonblocking(true)?;
+
+            let mut attached: Vec<BorrowedFd<'_>> = files.iter().map(AsFd::as_fd).collect();
+            attached.push(theirs.as_fd());
+            ipc::send_message(&mut UnixStream::connect(path)?, &Request::Hold, &attached)?;
+            Ok(Hold(ours))
+        };
+        tokio::task::spawn_blocking(send).await?
     }
 
     /// Sends a network and its device to the tunnel process. `device` is the interface index and

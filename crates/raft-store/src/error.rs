@@ -29,8 +29,8 @@ pub enum StoreError {
     },
     /// The object was modified since it was read. Read it again and retry.
     #[error(
-        "{kind} {id}: update out of sequence: based on version {expected}, current version is \
-         {actual}"
+        "update out of sequence: the change to {kind} {id} is based on version {expected}, current \
+         version is {actual}"
     )]
     OutOfSequence {
         /// Object kind.

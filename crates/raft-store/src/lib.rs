@@ -2,7 +2,7 @@
 //! transactions replicated through Raft. The state is persisted in a checksummed and encrypted log
 //! and snapshots.
 //!
-//! This crate contains no business logic: callers (the manager API and the reconcilers) read an
+//! This crate contains no business logic: callers (the manager API and the controllers) read an
 //! immutable [`View`] and write inside [`Store::transact`]. Networking is provided by the caller
 //! through a [`Transport`]. No other crate depends on the Raft library or the storage backends.
 #![forbid(unsafe_code)]

@@ -92,6 +92,11 @@ impl Requirements {
                 let missing = missing_device(self.devices.as_ref(), &info.node);
                 missing.iter().map(ToString::to_string).collect()
             }
+            Filter::Runtime => self
+                .runtime
+                .iter()
+                .map(|name| format!("runtime {name} is not registered"))
+                .collect(),
             Filter::JoinedService => {
                 let absent = self.joined_services.iter().filter(|s| !info.has_active_task_of(s));
                 absent.map(|name| format!("no task of {name} to share namespaces with")).collect()

@@ -1,5 +1,7 @@
 //! Filters that determine whether a node is eligible for a task, and their failure messages. Each
 //! filter inspects a single node and has no side effects.
+//!
+//! In SwarmKit: <https://github.com/moby/swarmkit/blob/v2.1.2/manager/scheduler/filter.go>.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,6 +24,7 @@ pub(crate) enum Filter {
     Constraints,
     Platform,
     Devices,
+    Runtime,
     JoinedService,
     HostPort,
     MaxReplicas,
@@ -44,6 +47,8 @@ pub(crate) struct Requirements {
     pub(crate) platforms: Vec<(String, String)>,
     /// The task's host access, if it includes CDI devices or GPUs.
     pub(crate) devices: Option<HostAccess>,
+    /// The runtime that a node must have registered.
+    pub(crate) runtime: Option<String>,
     /// Names of the services whose namespaces the task joins.
     pub(crate) joined_services: Vec<String>,
     /// Kind and name of the required drivers, excluding built-in drivers.
@@ -68,6 +73,7 @@ impl Requirements {
 
         Requirements {
             devices: access.filter(|access| access.has_cdi_devices()).cloned(),
+            runtime: spec.external_runtime().map(str::to_owned),
             joined_services: joined_services.map(str::to_owned).collect(),
             drivers: required_drivers(spec, network_drivers),
             reservation: Arc::new(reservation),
@@ -102,6 +108,9 @@ impl Requirements {
             },
             Filter::Platform => !matches_platform(&self.platforms, &info.node),
             Filter::Devices => missing_device(self.devices.as_ref(), &info.node).is_some(),
+            Filter::Runtime => {
+                self.runtime.as_ref().is_some_and(|name| !info.node.has_runtime(name))
+            }
             Filter::JoinedService => {
                 !self.joined_services.iter().all(|name| info.has_active_task_of(name))
             }
@@ -119,10 +128,11 @@ impl Requirements {
     }
 }
 
-/// Returns whether the node satisfies the constraints, platforms and devices of `spec`, regardless
-/// of its state and its tasks.
+/// Returns whether the node satisfies the constraints, platforms, devices and runtime of `spec`,
+/// regardless of its state and its tasks.
 pub fn matches_placement(node: &Node, spec: &TaskSpec) -> bool {
-    if missing_device(host_access(spec), node).is_some() {
+    let lacks_runtime = spec.external_runtime().is_some_and(|name| !node.has_runtime(name));
+    if lacks_runtime || missing_device(host_access(spec), node).is_some() {
         return false;
     }
 
@@ -223,13 +233,14 @@ impl Filter {
     /// Filters that depend only on the node. Their inputs from the task spec must be part of
     /// `ranking_cache::Profile`, because services with equal profiles share the set of eligible
     /// nodes.
-    pub(crate) const NODE_FILTERS: [Filter; 6] = [
+    pub(crate) const NODE_FILTERS: [Filter; 7] = [
         Filter::Ready,
         Filter::Disk,
         Filter::Plugin,
         Filter::Constraints,
         Filter::Platform,
         Filter::Devices,
+        Filter::Runtime,
     ];
 
     /// Filters that depend on the node's tasks, and can pass after tasks are added or removed.
@@ -242,7 +253,7 @@ impl Filter {
     ];
 
     /// All filters in evaluation order.
-    pub(crate) const ALL: [Filter; 11] = [
+    pub(crate) const ALL: [Filter; 12] = [
         Filter::Ready,
         Filter::Disk,
         Filter::Resources,
@@ -250,6 +261,7 @@ impl Filter {
         Filter::Constraints,
         Filter::Platform,
         Filter::Devices,
+        Filter::Runtime,
         Filter::JoinedService,
         Filter::HostPort,
         Filter::MaxReplicas,
@@ -266,6 +278,7 @@ impl Filter {
             Filter::Constraints => format!("scheduling constraints not satisfied on {nodes}"),
             Filter::Platform => format!("unsupported platform on {nodes}"),
             Filter::Devices => format!("missing GPU or CDI device on {nodes}"),
+            Filter::Runtime => format!("runtime not registered on {nodes}"),
             Filter::JoinedService => format!("no task to share namespaces with on {nodes}"),
             Filter::HostPort => format!("host-mode port already in use on {nodes}"),
             Filter::MaxReplicas => format!("max replicas per node limit exceed on {nodes}"),

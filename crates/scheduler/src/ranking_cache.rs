@@ -43,6 +43,7 @@ pub(crate) struct Profile {
     pub(crate) constraints: Vec<String>,
     pub(crate) platforms: Vec<(String, String)>,
     pub(crate) devices: Option<HostAccess>,
+    pub(crate) runtime: Option<String>,
     pub(crate) drivers: Vec<(&'static str, String)>,
     pub(crate) preferences: Vec<PlacementPreference>,
     /// Whether to prefer the most utilized node.

@@ -75,6 +75,7 @@ impl<'g> NodeSearch<'g> {
             constraints: placement.map(|p| p.constraints.clone()).unwrap_or_default(),
             platforms: self.requirements.platforms.clone(),
             devices: self.requirements.devices.clone(),
+            runtime: self.requirements.runtime.clone(),
             drivers: self.requirements.drivers.clone(),
             preferences: self.preferences().to_vec(),
             binpack: self.binpack,

@@ -1,5 +1,5 @@
 "use strict";
-// Login with a client file from `swarmctl client create`. The browser signs a challenge locally; the private key is never sent.
+// Signing in with a password, an invitation or the identity provider.
 
 // Unlike the cookie, local storage is not shared with other ports of the host.
 const storePageKey = (key) => localStorage.setItem("key", key);
@@ -7,45 +7,50 @@ const storePageKey = (key) => localStorage.setItem("key", key);
 if (document.body.dataset.pageKey) storePageKey(document.body.dataset.pageKey);
 
 const form = document.querySelector("#login");
-const statusMessage = document.querySelector("#login [role=status]");
 
-// Returns the contents of the files in a tar archive as strings, keyed by base name.
-function parseTar(archive) {
-  const read = (start, length) => new TextDecoder().decode(archive.subarray(start, start + length));
-  const files = {};
-  for (let offset = 0; offset + 512 <= archive.length && archive[offset]; ) {
-    const name = read(offset, 100).split("\0")[0];
-    const size = parseInt(read(offset + 124, 12), 8) || 0;
-    files[name.split("/").pop()] = read(offset + 512, size);
-    offset += 512 + Math.ceil(size / 512) * 512;
-  }
-  return files;
+function showError(message) {
+  form.querySelector("[role=alert]").textContent = `${message[0].toUpperCase()}${message.slice(1)}.`;
 }
 
-async function sign(pem, message) {
-  const der = atob(pem.replace(/-----[^-]+-----|\s/g, ""));
-  const bytes = Uint8Array.from(der, (char) => char.charCodeAt(0));
-  const key = await crypto.subtle.importKey("pkcs8", bytes, { name: "ECDSA", namedCurve: "P-256" }, false, ["sign"]);
-  const data = new TextEncoder().encode(message);
-  const signature = await crypto.subtle.sign({ name: "ECDSA", hash: "SHA-256" }, key, data);
-  return [...new Uint8Array(signature)].map((byte) => byte.toString(16).padStart(2, "0")).join("");
-}
-
-form?.addEventListener("submit", async (event) => {
-  event.preventDefault();
+async function signIn(fields) {
   try {
-    const [file] = form.elements.file.files;
-    const files = parseTar(new Uint8Array(await file.arrayBuffer()));
-    if (!files["key.pem"] || !files["cert.pem"]) throw new Error("invalid file: expected a client file from swarmctl client create");
-    const challenge = await (await fetch("/login/challenge")).text();
-    const signature = await sign(files["key.pem"], `swarm login\n${location.host}\n${challenge}`);
-    const body = new URLSearchParams({ certificate: files["cert.pem"], challenge, signature });
+    const body = new URLSearchParams(fields);
     const response = await fetch("/login", { method: "POST", headers: { "x-swarm-page": "1" }, body });
-    const key = await response.text();
-    if (!response.ok) throw new Error(key);
-    storePageKey(key);
-    location.replace(location.pathname === "/login" ? "/" : location.href);
-  } catch (error) {
-    statusMessage.textContent = `Login failed: ${error.message}.`;
+    const text = await response.text();
+    if (!response.ok) return showError(text);
+    storePageKey(text);
+  } catch {
+    return showError("no response from the server");
   }
+  // The sign-in page is shown in place of the page that was requested.
+  if (location.pathname.startsWith("/login")) location.replace("/");
+  else location.reload();
+}
+
+form?.addEventListener("submit", (event) => {
+  event.preventDefault();
+  const fields = Object.fromEntries(new FormData(form));
+  if (form.dataset.step !== "invitation") return signIn(fields);
+  if (fields.password !== form.querySelector("#repeated").value) return showError("the passwords differ");
+  signIn({ ...fields, invitation: location.hash.slice(1) });
 });
+
+const base64Url = (bytes) => btoa(String.fromCharCode(...bytes)).replaceAll("+", "-").replaceAll("/", "_").replaceAll("=", "");
+
+// The PKCE verifier (RFC 7636) stays in this tab. The code of someone else's attempt does not match it, so a link from another
+// site cannot sign you in to that person's account.
+document.querySelector("#sso")?.addEventListener("click", async () => {
+  const verifier = base64Url(crypto.getRandomValues(new Uint8Array(32)));
+  const digest = await crypto.subtle.digest("SHA-256", new TextEncoder().encode(verifier));
+  const challenge = base64Url(new Uint8Array(digest));
+  sessionStorage.setItem("sso", JSON.stringify({ verifier, state: `0.${challenge}` }));
+  location.assign(`/login/sso?challenge=${challenge}`);
+});
+
+if (form?.dataset.step === "callback") {
+  const query = new URLSearchParams(location.search);
+  const attempt = JSON.parse(sessionStorage.getItem("sso"));
+  sessionStorage.removeItem("sso");
+  if (attempt && attempt.state === query.get("state")) signIn({ code: query.get("code"), verifier: attempt.verifier });
+  else showError("this sign-in was not started in this tab");
+}

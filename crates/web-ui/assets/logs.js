@@ -1,55 +1,164 @@
 "use strict";
-// Streaming log viewer. Container output is always rendered as plain text, never as HTML.
+// Log viewer. The server applies the search and the time range. Container output is always rendered as plain text, never as HTML.
 
 const MAX_LINES = 5000;
+const MAX_DOWNLOAD_LINES = 200000;
+const SEARCH_DELAY_MS = 300;
+// An end time that no line reaches, in nanoseconds. With an end time, the server does not follow the log.
+const END_OF_TIME = "9000000000000000000";
 // ANSI escape sequences, such as colors and cursor movements.
 const ANSI_ESCAPES = /\x1b(?:\[[0-9;?]*[ -/]*[@-~]|\][^\x07\x1b]*(?:\x07|\x1b\\)|[@-Z\\-_])/g;
 
-for (const panel of findAll("[data-log]")) {
-  const [output, search, follow] = [find("pre", panel), find("[type=search]", panel), find("[type=checkbox]", panel)];
-  let lastEventId = "";
-  let source;
+const toNanos = (millis) => `${millis}000000`;
+const lineTime = (line) => new Date(Number(BigInt(line.timestamp) / 1000000n));
+const lineText = (line) => line.text.replace(ANSI_ESCAPES, "");
+const byTime = (a, b) => Number(BigInt(a.timestamp) - BigInt(b.timestamp));
 
-  const taskName = (task) => find(`a[href="/task/${CSS.escape(task)}"]`)?.textContent ?? "";
-  const matchesSearch = (line) => line.textContent.toLowerCase().includes(search.value.toLowerCase());
-  const scrollToBottom = () => follow.checked && (output.scrollTop = output.scrollHeight);
+const services = [];
 
-  const appendLine = (line) => {
-    const time = new Date(Number(BigInt(line.timestamp) / 1000000n));
-    const timestamp = createElement("small", { title: time.toLocaleString() }, time.toLocaleTimeString([], { hour12: false }));
-    const name = panel.dataset.log.includes("?service=") ? taskName(line.task) : "";
-    const row = createElement("div", line.is_error ? { class: "error" } : {},
-      timestamp, ...(name ? [createElement("b", {}, name)] : []), line.text.replace(ANSI_ESCAPES, ""));
-    row.hidden = !matchesSearch(row);
-    output.append(row);
-  };
+// Returns one of six color classes, which is the same for all tasks of a service.
+function colorClass(task) {
+  const service = task.replace(/[.@].*/, "");
+  if (!services.includes(service)) services.push(service);
+  return `color-${services.indexOf(service) % 6}`;
+}
 
-  const connect = () => {
-    source = new EventSource(`${panel.dataset.log}&key=${pageKey()}${lastEventId ? `&after=${lastEventId}` : ""}`);
+function renderLine(line) {
+  const time = lineTime(line);
+  const isToday = time.toDateString() === new Date().toDateString();
+  const day = isToday ? "" : `${time.toLocaleDateString([], { month: "short", day: "numeric" })} `;
+  return createElement("div", {},
+    createElement("small", { title: time.toISOString() }, day + time.toTimeString().slice(0, 8)),
+    ...(line.task ? [createElement("b", { class: colorClass(line.task) }, line.task)] : []),
+    createElement("span", {}, lineText(line)));
+}
+
+function saveLines(lines, name) {
+  const text = lines.map((line) => `${[lineTime(line).toISOString(), line.task, lineText(line)].filter(Boolean).join(" ")}\n`);
+  const url = URL.createObjectURL(new Blob(text, { type: "text/plain" }));
+  createElement("a", { href: url, download: `${name}.log` }).click();
+  URL.revokeObjectURL(url);
+}
+
+class LogViewer {
+  constructor(panel) {
+    this.panel = panel;
+    this.output = find("pre", panel);
+    this.controls = Object.fromEntries(findAll("[name]", panel).map((control) => [control.name, control]));
+    const { text, range, from, to, follow, download } = this.controls;
+
+    text.addEventListener("input", () => {
+      clearTimeout(this.searchTimer);
+      this.searchTimer = setTimeout(() => this.restart(), SEARCH_DELAY_MS);
+    });
+    for (const control of [range, from, to]) control.addEventListener("change", () => this.restart());
+    follow.addEventListener("change", () => this.scrollToEnd());
+    download.addEventListener("click", () => this.download());
+    this.output.addEventListener("wheel", (event) => (follow.checked &&= event.deltaY >= 0), { passive: true });
+    this.output.addEventListener("touchmove", () => (follow.checked = false), { passive: true });
+    document.addEventListener("visibilitychange", () => (document.hidden ? this.source.close() : this.connect()));
+  }
+
+  // Returns the query parameters for the search and the time range.
+  filter() {
+    const { text, range, from, to } = this.controls;
+    const filter = { text: text.value };
+    if (range.value === "custom") {
+      if (from.value) filter.after = toNanos(Date.parse(from.value));
+      if (to.value) filter.until = toNanos(Date.parse(to.value));
+    } else if (range.value) {
+      filter.after = toNanos(Date.now() - range.value * 1000);
+    }
+    return filter;
+  }
+
+  open(filter) {
+    return new EventSource(`${this.panel.dataset.log}&${new URLSearchParams({ ...filter, key: pageKey() })}`);
+  }
+
+  restart() {
+    find(".custom-range", this.panel).hidden = this.controls.range.value !== "custom";
+    this.query = this.filter();
+    this.lines = [];
+    this.readErrors = new Set();
+    this.isComplete = false;
+    this.output.replaceChildren();
+    this.showStatus();
+    this.connect();
+  }
+
+  connect() {
+    this.source?.close();
+    clearTimeout(this.retryTimer);
+    if (this.isComplete) return;
+
+    const source = (this.source = this.open(this.query));
     source.addEventListener("lines", (event) => {
       const { lines = [], read_errors: readErrors = [] } = JSON.parse(event.data);
-      lines.forEach(appendLine);
-      for (const error of readErrors) {
-        output.append(createElement("div", { class: "read-error" }, `Some logs are unavailable: ${error}`));
-      }
-      if (lines.length) lastEventId = event.lastEventId;
-      while (output.childElementCount > MAX_LINES) output.firstChild.remove();
-      scrollToBottom();
+      for (const error of readErrors) this.readErrors.add(error);
+      if (lines.length) this.add(lines);
+      this.showStatus();
     });
-    source.addEventListener("end", () => source.close());
+    source.addEventListener("end", () => {
+      this.isComplete = true;
+      source.close();
+    });
     source.onerror = () => {
-      if (source.readyState === EventSource.CLOSED && !document.hidden) setTimeout(connect, 2000);
+      if (source.readyState === EventSource.CLOSED && !document.hidden) this.retryTimer = setTimeout(() => this.connect(), 2000);
     };
-  };
+  }
 
-  connect();
-  search.addEventListener("input", () => {
-    for (const line of output.children) line.hidden = !matchesSearch(line);
-    scrollToBottom();
-  });
-  follow.addEventListener("change", scrollToBottom);
-  output.addEventListener("wheel", (event) => {
-    if (event.deltaY < 0) follow.checked = false;
-  }, { passive: true });
-  document.addEventListener("visibilitychange", () => (document.hidden ? source.close() : connect()));
+  // Adds sorted lines. The existing lines of a slow node arrive after the newer lines of other nodes.
+  add(lines) {
+    const isInOrder = !this.lines.length || byTime(this.lines.at(-1), lines[0]) <= 0;
+    for (const line of lines) line.row = renderLine(line);
+    this.lines = this.lines.concat(lines);
+    if (!isInOrder) this.lines.sort(byTime);
+    this.output.append(...(isInOrder ? lines : this.lines).map((line) => line.row));
+
+    for (const line of this.lines.splice(0, this.lines.length - MAX_LINES)) line.row.remove();
+    this.query.after = this.lines.at(-1).timestamp;
+    this.scrollToEnd();
+  }
+
+  scrollToEnd() {
+    if (this.controls.follow.checked) this.output.scrollTop = this.output.scrollHeight;
+  }
+
+  showStatus() {
+    const count = this.lines.length;
+    const summary = count === MAX_LINES ? `Showing the newest ${count} lines. Download the log or narrow the range to see more.` : "";
+    const errors = [...this.readErrors].map((error) => `Some logs are unavailable: ${error}`);
+    const status = find("[role=status]", this.panel);
+    const text = [summary, ...errors].join(" ").trim();
+    if (status.textContent !== text) status.textContent = text;
+  }
+
+  // Saves the lines that match the search and the time range, including those that the page does not show.
+  download() {
+    const button = this.controls.download;
+    const source = this.open({ until: END_OF_TIME, ...this.filter() });
+    const problems = [];
+    let lines = [];
+    const finish = (...problem) => {
+      source.close();
+      button.disabled = false;
+      if (problems.push(...problem)) showToast(`Cannot download all lines: ${problems.join("; ")}`, true);
+    };
+
+    button.disabled = true;
+    source.addEventListener("lines", (event) => {
+      const batch = JSON.parse(event.data);
+      problems.push(...(batch.read_errors ?? []));
+      lines = lines.concat(batch.lines ?? []);
+      if (lines.length > MAX_DOWNLOAD_LINES) finish(`more than ${MAX_DOWNLOAD_LINES} lines match, so select a shorter time range`);
+    });
+    source.addEventListener("end", () => {
+      saveLines(lines.sort(byTime), find("h1").lastChild.textContent.trim());
+      finish();
+    });
+    source.onerror = () => finish("no response from the server");
+  }
 }
+
+for (const panel of findAll("[data-log]")) new LogViewer(panel).restart();

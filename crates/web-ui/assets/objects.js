@@ -39,17 +39,6 @@ document.addEventListener("change", ({ target }) => {
   if (target.matches("[data-node-filter]")) location.assign(urlWithParameter("node", target.value));
 });
 
-// Listing backups reads the repository, so the list is reloaded only after a new backup.
-let lastBackupId;
-document.addEventListener("panel-loaded", () => {
-  const id = find("[data-last-backup]")?.dataset.lastBackup;
-  if (lastBackupId !== undefined && id && id !== lastBackupId) {
-    lastBackupId = id;
-    loadPanel(find("#backups"));
-  }
-  lastBackupId ??= id;
-});
-
 // Forms.
 
 const toHex = (bytes) => Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join("");

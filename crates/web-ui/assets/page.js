@@ -55,7 +55,8 @@ function patchElement(current, updated) {
   for (const { name, value } of updated.attributes) {
     if (current.getAttribute(name) !== value) current.setAttribute(name, value);
   }
-  patchChildren(current, updated);
+  // A nested panel loads its own content.
+  if (!current.dataset.load) patchChildren(current, updated);
 }
 
 // Retains a run of unchanged siblings, which the server encodes as the first element and a count. Returns the new cursor.
@@ -197,7 +198,7 @@ if (live) {
 async function loadPanel(panel) {
   let text;
   try {
-    const url = panel.dataset.load;
+    const url = (panel.requestedUrl = panel.dataset.load);
     const response = await fetch(url, { headers: { "x-swarm-page": pageKey() } });
     if (response.status === 401) return location.reload();
     text = await response.text();
@@ -208,6 +209,7 @@ async function loadPanel(panel) {
       patchChildren(panel, parseHtml(text));
       updateTimestamps(panel);
       panel.classList.remove("stale");
+      findAll("[data-load]", panel).filter((nested) => nested.requestedUrl !== nested.dataset.load).forEach(loadPanel);
       panel.dispatchEvent(new Event("panel-loaded", { bubbles: true }));
       return;
     }
@@ -238,7 +240,7 @@ const CONFIRMATIONS = {
   restart: (name) => [`Restart ${name}`, "All tasks will be replaced according to the service's update configuration.", "Restart"],
   rollback: (name, value) => [
     `Roll back ${name}`,
-    value ? `The service will revert to version ${value}.` : "The service will revert to its previous configuration.",
+    value ? `The service will roll back to revision ${value}.` : "The service will roll back to its previous configuration.",
     "Roll back",
   ],
   promote: (name) => [`Promote ${name}`, "The remaining steps will be skipped, and the new version will replace all tasks.", "Promote"],
@@ -330,6 +332,9 @@ sessionStorage.removeItem("toast");
 find("#menu-button").addEventListener("click", ({ currentTarget: button }) => {
   button.ariaExpanded = button.ariaExpanded !== "true";
 });
+
+// On a phone, a row of tabs scrolls sideways.
+for (const tab of findAll(".tabs [aria-current]")) tab.parentNode.scrollLeft = tab.offsetLeft - innerWidth / 2;
 
 find("#logout").addEventListener("click", async () => {
   const [message, ok] = await postForm("/logout", {});

@@ -1,5 +1,5 @@
 "use strict";
-// The Compose editor and the form for following a repository. The forms may be loaded as panels, so events are delegated.
+// The Compose editor, and the forms for settings, variables and following a repository. The forms may be loaded as panels, so events are delegated.
 {
   const showError = (form, ...content) => {
     const alert = find("[role=alert]", form);
@@ -18,9 +18,10 @@
     return response;
   };
 
-  const followRepository = async (form, button) => {
+  // Submits a form that has no preview, and opens its tab of the stack.
+  const save = async (form, button) => {
     const [message, ok] = await submit(form, button, form.getAttribute("action"));
-    if (ok) navigateWithToast(`/stack/${encodeURIComponent(form.elements.stack.value.trim())}/git`, message);
+    if (ok) navigateWithToast(`/stack/${encodeURIComponent(form.elements.stack.value.trim())}/${form.dataset.tab}`, message);
     else if (message) showError(form, message);
   };
 
@@ -32,10 +33,50 @@
   const files = () => findAll("#files .file");
   const fileName = (file) => find("[name=name]", file).value.trim();
 
+  // Highlighting. The text area is transparent, and lies on a colored copy of its text.
+
+  const MAX_HIGHLIGHTED_LINES = 5000;
+  const KEY = /^(\s*(?:- +)*)([^\s#"'{[][^\s]*|"[^"]*")(?=:(?:\s|$))/;
+  const TOKEN = /(?<comment>(?<=^|\s)#.*)|(?<string>(?<=^|[\s[{,])(?:"(?:[^"\\]|\\.)*"|'[^']*'))|\$\$|(?<placeholder>\$\{[^}]*\}|\$\w+)/g;
+
+  const highlightLine = (text) => {
+    const [start = "", indentation = "", key] = text.match(KEY) ?? [];
+    const line = createElement("div", {}, indentation);
+    if (key) line.append(createElement("span", { class: "yaml-key" }, key));
+
+    const rest = text.slice(start.length);
+    let offset = 0;
+    for (const { 0: token, index, groups } of rest.matchAll(TOKEN)) {
+      const kind = Object.keys(groups).find((name) => groups[name]);
+      line.append(rest.slice(offset, index), kind ? createElement("span", { class: `yaml-${kind}` }, token) : token);
+      offset = index + token.length;
+    }
+    line.append(rest.slice(offset));
+    return line;
+  };
+
+  // Renders only the lines that have changed, which also removes their error messages.
+  const updateHighlight = (file, lines) => {
+    const copy = find(".highlight", file);
+    const shown = lines.length > MAX_HIGHLIGHTED_LINES ? [] : lines;
+    const previous = [...copy.children];
+    shown.forEach((text, index) => {
+      if (!previous[index]) copy.append(highlightLine(text));
+      else if (previous[index].textContent !== text) previous[index].replaceWith(highlightLine(text));
+    });
+    for (const line of previous.slice(shown.length)) line.remove();
+  };
+
+  document.addEventListener("scroll", ({ target }) => {
+    if (target.matches?.("#files textarea")) target.previousElementSibling.style.setProperty("--scroll", `${target.scrollLeft}px`);
+  }, true);
+
   // The text area grows with its content, so the line numbers need no scrolling.
   const updateGutter = (file) => {
     const [editor, gutter] = [find("textarea", file), find(".gutter", file)];
-    const count = editor.value.split("\n").length;
+    const lines = editor.value.split("\n");
+    const count = lines.length;
+    updateHighlight(file, lines);
     editor.rows = Math.max(count + 1, files().length > 1 ? 8 : 16);
     editor.ariaLabel = `Contents of ${fileName(file) || "the new file"}`;
     while (gutter.childElementCount > count) gutter.lastChild.remove();
@@ -74,13 +115,14 @@
     find(".gutter", file).children[line - 1]?.scrollIntoView({ block: "center" });
   };
 
-  // Lists the errors. Each error that starts with a source position is marked in the gutter, and links to its line.
+  // Lists the errors. Each error that starts with a source position is also shown at its line, and links to its line.
   const showEditorErrors = (form, text) => {
     const rows = text.trim().split("\n").map((message) => {
       const [, name, line, rest] = message.match(/^(.+?):(\d+)(?::\d+)?: (.*)/) ?? [];
       const file = files().find((candidate) => fileName(candidate) === name);
       if (!file) return createElement("p", {}, message);
       find(".gutter", file).children[line - 1]?.classList.add("error");
+      find(".highlight", file).children[line - 1]?.setAttribute("data-error", rest);
       const link = createElement("button", { type: "button", class: "link" }, `${name}, line ${line}`);
       link.addEventListener("click", () => selectLine(file, Number(line)));
       return createElement("p", {}, link, `: ${rest}`);
@@ -100,6 +142,7 @@
     if (text === undefined) return;
     showError(form);
     for (const line of findAll(".gutter .error")) line.classList.remove("error");
+    for (const line of findAll(".highlight [data-error]")) line.removeAttribute("data-error");
     if (!ok) return showEditorErrors(form, text);
     find("#preview").replaceChildren(parseHtml(text));
     // The preview contains the token that the server requires for the deployment.
@@ -119,7 +162,7 @@
   };
 
   document.addEventListener("submit", (event) => {
-    const handler = { follow: followRepository, editor: preview }[event.target.id];
+    const handler = { follow: save, variables: save, editor: preview }[event.target.id];
     if (!handler) return;
     event.preventDefault();
     handler(event.target, find("[type=submit]", event.target));
@@ -134,6 +177,14 @@
     if (button?.matches(".remove-file")) {
       button.closest(".file").remove();
       find("#add-button").focus();
+    }
+    if (button?.id === "add-row-button") {
+      find("#environment").append(find("#row-template").content.cloneNode(true));
+      findAll("#environment input").at(-1).focus();
+    }
+    if (button?.matches(".remove-row")) {
+      button.closest(".variable").remove();
+      find("#add-row-button").focus();
     }
     if (button) updateGutters();
   });

@@ -38,7 +38,7 @@ impl ServiceAction {
             "scale" => Ok(Self::Scale(parse_number(value, "a replica count")?)),
             "restart" => Ok(Self::Restart),
             "rollback" if value.is_empty() => Ok(Self::Rollback(0)),
-            "rollback" => Ok(Self::Rollback(parse_number(value, "a version number")?)),
+            "rollback" => Ok(Self::Rollback(parse_number(value, "a revision number")?)),
             "promote" => Ok(Self::Promote(parse_number(value, "a spec version")?)),
             "remove" => Ok(Self::Remove),
             _ => Err(InvalidAction::Unknown(name.to_owned())),

@@ -44,6 +44,8 @@ pub static ASSETS: &[Asset] = &[
     asset!("stack.js", SCRIPT_CONTENT_TYPE),
     asset!("stack.css", STYLE_CONTENT_TYPE),
     asset!("login.js", SCRIPT_CONTENT_TYPE),
+    asset!("login.css", STYLE_CONTENT_TYPE),
+    asset!("users.js", SCRIPT_CONTENT_TYPE),
     asset!("objects.css", STYLE_CONTENT_TYPE),
     asset!("objects.js", SCRIPT_CONTENT_TYPE),
     asset!("credentials.js", SCRIPT_CONTENT_TYPE),

@@ -269,7 +269,7 @@ impl Shared {
         loop {
             let client = connection.client();
             self.refresh_quotas(&client).await;
-            self.refresh_log_export(&client).await;
+            self.refresh_settings(&client).await;
             self.refresh_usage(&client).await;
             sleep(USAGE_INTERVAL).await;
         }
@@ -286,13 +286,17 @@ impl Shared {
         }
     }
 
-    async fn refresh_log_export(&self, client: &Client) {
+    async fn refresh_settings(&self, client: &Client) {
         let response = async { call!(client, get_cluster, GetClusterRequest {}) };
         let Ok(Ok(response)) = timeout(USAGE_INTERVAL, response).await else { return };
 
-        let log_export = response.cluster.and_then(|cluster| cluster.spec?.log_export);
+        let spec = response.cluster.and_then(|cluster| cluster.spec).unwrap_or_default();
+        let (log_export, http_settings) = (spec.log_export, spec.http.unwrap_or_default());
         if self.cluster.read().log_export != log_export {
             self.update(|cluster| cluster.log_export = log_export);
+        }
+        if self.cluster.read().http_settings != http_settings {
+            self.update(|cluster| cluster.http_settings = http_settings);
         }
     }
 

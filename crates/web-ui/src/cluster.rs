@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::ops::Deref;
 
 use swarm_api::natural_sort::natural_cmp;
-use swarm_api::{LogExport, Node, Service, StackQuotaStatus, Task, stack};
+use swarm_api::{HttpSettings, LogExport, Node, Service, StackQuotaStatus, Task, stack};
 use swarm_client::cache::Cache;
 use swarm_rpc::{UsageSample, VolumeSummary};
 
@@ -30,6 +30,8 @@ pub struct ClusterState {
     pub canaries: BTreeMap<String, swarm_api::CanaryStatus>,
     /// The cluster's log export setting, as redacted by the managers.
     pub log_export: Option<LogExport>,
+    /// The settings of the HTTP proxies, for their ports.
+    pub http_settings: HttpSettings,
 }
 
 impl Deref for ClusterState {

@@ -29,7 +29,8 @@ mod stack;
 mod terminal;
 mod view;
 
-pub use server::challenge::{AuthenticationError, Authenticator, Proof};
+pub use server::authenticator::{Authenticator, SingleSignOn};
+pub use server::login::IssuedContext;
 pub use server::{BusyFlag, Server, ServerConfig};
 pub use session::User;
 pub use stack::deployer::Deployer;

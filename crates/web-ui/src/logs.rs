@@ -7,16 +7,18 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt, stream};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
+use swarm_api::stack::strip_prefix;
 use swarm_api::time::{from_nanos, to_nanos};
 use swarm_client::Client;
 use swarm_client::engine::{Engine, EngineError};
 use swarm_rpc::{
-    LogMessage, LogOptions, LogSelector, LogStream, SubscribeLogsMessage, SubscribeLogsRequest,
+    LogContext, LogMessage, LogOptions, LogSelector, SubscribeLogsMessage, SubscribeLogsRequest,
 };
 use tokio::time::{Instant, sleep_until};
 use tonic::Status;
 
+use crate::cluster::{ClusterState, stack_name};
 use crate::live::sse_event;
 
 /// Number of existing lines to show initially per task.
@@ -30,20 +32,69 @@ const MAX_LINE_BYTES: usize = 16 << 10;
 /// Maximum size of the lines in one event, in bytes, so that a long log renders incrementally.
 const MAX_EVENT_BYTES: usize = 256 << 10;
 
+/// The lines that a page asks for. Times are nanoseconds since the Unix epoch. Without a time or a
+/// text, the log starts with the last [`TAIL_LINES`] of each task.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default)]
+pub struct LogFilter {
+    after: Option<i64>,
+    /// If set, the stream ends after the existing lines instead of following the log.
+    until: Option<i64>,
+    /// Text that a line must contain, in any case.
+    text: String,
+}
+
+impl LogFilter {
+    /// Skips the lines that a reconnecting browser has received. An event ID is a line's time.
+    pub fn resume(self, last_event_id: Option<&str>) -> Self {
+        Self { after: last_event_id.and_then(|id| id.parse().ok()).or(self.after), ..self }
+    }
+
+    fn options(&self) -> LogOptions {
+        let is_tail = self.after.is_none() && self.until.is_none() && self.text.is_empty();
+        LogOptions {
+            follow: self.until.is_none(),
+            include_replaced: true,
+            tail: if is_tail { TAIL_LINES } else { -1 },
+            since: self.after.map(|after| from_nanos(after.saturating_add(1))),
+            ..LogOptions::default()
+        }
+    }
+
+    fn matches(&self, timestamp: i64, line: &str) -> bool {
+        self.until.is_none_or(|until| timestamp <= until)
+            && (self.text.is_empty() || line.to_lowercase().contains(&self.text.to_lowercase()))
+    }
+}
+
+/// Returns the name that is shown next to the lines of a task.
+type TaskNamer = Box<dyn Fn(&LogContext) -> String + Send>;
+
+/// Returns the name of a task without its stack, such as `web.2`, or the name of its service if the
+/// task is not cached.
+pub fn task_name(cluster: &ClusterState, context: &LogContext) -> String {
+    let Some(service) = cluster.services.get(&context.service_id) else { return String::new() };
+    let task = cluster.tasks.get(&context.task_id);
+    let name = task.map_or_else(|| service.spec_name().to_owned(), |task| cluster.task_name(task));
+    strip_prefix(&name, stack_name(service)).unwrap_or(&name).to_owned()
+}
+
 /// A log line in the format that the page's script expects.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 struct LogLine {
     /// Nanoseconds since the Unix epoch. Sent as a string, because the value exceeds the precision
     /// of a JavaScript number.
     timestamp: String,
+    /// Name of the task, or empty for a standalone container.
     task: String,
-    is_error: bool,
     text: String,
 }
 
 /// Reassembles partial messages into lines and sorts the lines by timestamp.
 #[derive(Default)]
 struct LineBuffer {
+    filter: LogFilter,
+    name_task: Option<TaskNamer>,
     /// Incomplete lines, keyed by task ID and stream.
     partial_lines: HashMap<(String, i32), Vec<u8>>,
     complete_lines: Vec<(i64, LogLine)>,
@@ -51,7 +102,8 @@ struct LineBuffer {
 
 impl LineBuffer {
     fn push(&mut self, message: LogMessage) {
-        let key = (message.context.unwrap_or_default().task_id, message.stream);
+        let context = message.context.unwrap_or_default();
+        let key = (context.task_id.clone(), message.stream);
         let mut data = self.partial_lines.remove(&key).unwrap_or_default();
 
         let remaining = MAX_LINE_BYTES.saturating_sub(data.len());
@@ -66,12 +118,13 @@ impl LineBuffer {
         }
 
         let timestamp = message.timestamp.as_ref().map_or(0, to_nanos);
-        let line = LogLine {
-            timestamp: timestamp.to_string(),
-            task: key.0,
-            is_error: message.stream == i32::from(LogStream::Stderr),
-            text: String::from_utf8_lossy(&data).into_owned(),
-        };
+        let text = String::from_utf8_lossy(&data).into_owned();
+        if !self.filter.matches(timestamp, &text) {
+            return;
+        }
+
+        let task = self.name_task.as_ref().map(|name| name(&context)).unwrap_or_default();
+        let line = LogLine { timestamp: timestamp.to_string(), task, text };
         self.complete_lines.push((timestamp, line));
     }
 
@@ -104,16 +157,18 @@ struct LogFollower {
     is_complete: bool,
 }
 
-/// Streams the logs that match `selector` as events. If `after` is set (nanoseconds since the Unix
-/// epoch), only later lines are sent.
+/// Streams the lines of the selected tasks that match `filter` as events.
 pub async fn follow(
     client: &Client,
     selector: LogSelector,
-    after: Option<i64>,
+    filter: LogFilter,
+    name_task: TaskNamer,
 ) -> Result<impl Stream<Item = Bytes> + Send + use<>, swarm_client::CallError> {
-    let request = SubscribeLogsRequest { selector: Some(selector), options: Some(options(after)) };
+    let request =
+        SubscribeLogsRequest { selector: Some(selector), options: Some(filter.options()) };
+    let lines = LineBuffer { filter, name_task: Some(name_task), ..LineBuffer::default() };
     match client.logs().subscribe_logs(request).await {
-        Ok(stream) => Ok(events(stream.into_inner().boxed())),
+        Ok(stream) => Ok(events(stream.into_inner().boxed(), lines)),
         Err(status) => Err(client.classify_error(status).await),
     }
 }
@@ -122,32 +177,26 @@ pub async fn follow(
 pub async fn follow_container(
     engine: Engine,
     container: String,
-    after: Option<i64>,
+    filter: LogFilter,
 ) -> Result<BoxStream<'static, Bytes>, EngineError> {
-    let lines = engine.container_logs(&container, &options(after)).await?;
-    // The log is never complete, because the container can be started again. The page reconnects.
-    let lines = lines.chain(stream::iter([Err(std::io::ErrorKind::UnexpectedEof.into())]));
-    Ok(events(lines.map(to_message).boxed()).boxed())
+    let options = filter.options();
+    let messages = engine.container_logs(&container, &options).await?;
+
+    // A followed log is never complete, because the container can be started again. The page
+    // reconnects.
+    let end = options.follow.then(|| Err(std::io::ErrorKind::UnexpectedEof.into()));
+    let messages = messages.chain(stream::iter(end)).map(to_message).boxed();
+    Ok(events(messages, LineBuffer { filter, ..LineBuffer::default() }).boxed())
 }
 
 fn to_message(line: std::io::Result<LogMessage>) -> Result<SubscribeLogsMessage, Status> {
     Ok(SubscribeLogsMessage { messages: vec![line?], ..SubscribeLogsMessage::default() })
 }
 
-fn options(after: Option<i64>) -> LogOptions {
-    LogOptions {
-        follow: true,
-        include_replaced: true,
-        tail: if after.is_some() { -1 } else { TAIL_LINES },
-        since: after.map(|after| from_nanos(after.saturating_add(1))),
-        ..LogOptions::default()
-    }
-}
-
-fn events(stream: MessageStream) -> impl Stream<Item = Bytes> + Send + use<> {
+fn events(stream: MessageStream, lines: LineBuffer) -> impl Stream<Item = Bytes> + Send + use<> {
     let follower = LogFollower {
         stream,
-        lines: LineBuffer::default(),
+        lines,
         read_errors: Vec::new(),
         is_closed: false,
         is_complete: false,
@@ -225,7 +274,7 @@ fn encode_events(lines: &[LogLine], read_errors: &[String]) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
-    use swarm_rpc::LogContext;
+    use swarm_rpc::LogStream;
 
     use super::*;
 
@@ -253,6 +302,20 @@ mod tests {
     }
 
     #[test]
+    fn filter_searches_whole_log_until_its_end_time() {
+        let filter = LogFilter { after: None, until: Some(2), text: "DENIED".into() };
+        assert_eq!((filter.options().tail, filter.options().follow), (-1, false));
+
+        let mut lines = LineBuffer { filter, ..LineBuffer::default() };
+        lines.push(message("a", 1, "ready", false));
+        lines.push(message("a", 2, "Access den", true));
+        lines.push(message("a", 2, "ied", false));
+        lines.push(message("a", 3, "denied again", false));
+        let texts: Vec<String> = lines.take_complete().into_iter().map(|line| line.text).collect();
+        assert_eq!(texts, ["Access denied"]);
+    }
+
+    #[test]
     fn overlong_line_is_truncated() {
         let mut lines = LineBuffer::default();
         let chunk = "x".repeat(MAX_LINE_BYTES / 2 + 1);
@@ -269,7 +332,7 @@ mod tests {
         let mut lines = LineBuffer::default();
         lines.push(message("a", 7, "<b>\n", false));
         let text = String::from_utf8(encode_events(&lines.take_complete(), &[])).unwrap();
-        let data = r#"{"lines":[{"timestamp":"7","task":"a","is_error":false,"text":"<b>\n"}]}"#;
+        let data = r#"{"lines":[{"timestamp":"7","task":"","text":"<b>\n"}]}"#;
         assert_eq!(text, format!("event: lines\nid: 7\ndata: {data}\n\n"));
     }
 }

@@ -1,6 +1,8 @@
 //! Page layout and the static parts of pages.
 
+pub mod icon;
 mod navigation;
+pub mod service;
 
 use std::time::SystemTime;
 
@@ -14,6 +16,9 @@ use crate::plot::range_selector;
 use crate::session::User;
 use crate::view::format::fill_times;
 use crate::view::{PageContent, View};
+
+/// Name of the product in titles and in the navigation.
+const PRODUCT_NAME: &str = "Swarm";
 
 /// Layout shared by all pages.
 #[derive(Debug, Default)]
@@ -37,9 +42,9 @@ impl Layout<'_> {
                 head {
                     meta charset="utf-8";
                     meta name="viewport" content="width=device-width, initial-scale=1";
-                    title { (self.title) " · " (self.cluster) }
+                    title { (self.title) " · " (self.cluster) " · " (PRODUCT_NAME) }
                     link rel="icon" href=(asset::url("icon.svg"));
-                    @for style in ["page.css", "stack.css"].iter().chain(self.styles) {
+                    @for style in ["page.css", "stack.css", "objects.css"].iter().chain(self.styles) {
                         link rel="stylesheet" href=(asset::url(style));
                     }
                     script src=(asset::url("replay.js")) {}
@@ -52,7 +57,7 @@ impl Layout<'_> {
                     (navigation::render(self.cluster, self.path, &user.name, &user.permissions))
                     div.content {
                         p #stale-banner role="status" hidden {}
-                        main #main { (main) }
+                        main #main { (navigation::area_tabs(self.path, &user.permissions)) (main) }
                     }
                     div #tooltip role="tooltip" hidden {}
                     p #toast role="status" hidden {}
@@ -63,24 +68,42 @@ impl Layout<'_> {
     }
 }
 
-/// Renders the content of a live page. `state_id` is the state ID of `content`.
-pub fn live_page(view: &View, title: &str, state_id: &str, content: &PageContent) -> Markup {
-    let fragments: String =
-        content.fragments.iter().map(|fragment| fragment.html.as_str()).collect();
+/// Renders a row of tabs. Each tab is a label and the suffix that its URL adds to `base`, and
+/// `current` is the suffix of the page's own tab.
+pub fn tabs(label: &str, base: &str, tabs: &[(&str, &str)], current: &str) -> Markup {
     html! {
-        @if let View::Stack(name) = view { (crate::stack::header(name, "")) } @else {
+        nav.tabs aria-label=(label) {
+            @for (suffix, label) in tabs {
+                a href={ (base) (suffix) } aria-current=[(*suffix == current).then_some("page")] {
+                    (label)
+                }
+            }
+        }
+    }
+}
+
+/// Renders the title of a live page, with its tabs or its filter.
+pub fn live_header(view: &View, cluster: &ClusterState) -> Markup {
+    match view {
+        View::Stack(name) => crate::stack::header(name, ""),
+        View::Service(name) => service::header(cluster, name, ""),
+        _ => html! {
             div.page-header {
-                h1 { (title) }
+                h1 { (view.title(cluster)) }
                 @if matches!(view, View::Map | View::Services | View::Events) { (filter_input()) }
                 @if *view == View::Volumes { (list_filter()) }
             }
-        }
-        @match view {
-            View::Map => { div.overview-panels data-load="/panel/attention" data-interval="10" {} },
-            View::Stack(name) | View::Service(name) => {
-                div data-load={ "/panel/problems/" (name) } data-interval="10" {}
-            },
-            _ => {},
+        },
+    }
+}
+
+/// Renders the content of a live page. `state_id` is the state ID of `content`.
+pub fn live_page(view: &View, state_id: &str, content: &PageContent) -> Markup {
+    let fragments: String =
+        content.fragments.iter().map(|fragment| fragment.html.as_str()).collect();
+    html! {
+        @if let View::Stack(name) | View::Service(name) = view {
+            div data-load={ "/panel/problems/" (name) } data-interval="10" {}
         }
         div #live class=(content.class) data-page=(view.path()) data-state=(state_id) {
             (PreEscaped(fragments))
@@ -121,24 +144,12 @@ pub fn panels(view: &View, cluster: &ClusterState, permissions: &Permissions) ->
         View::Stack(name) => html! {
             div data-load={ "/panel/routes/stack/" (name) } data-interval="5" {}
             section.panel {
-                h2 { "Other objects" }
+                h2 { "Networks, secrets and configs" }
                 div data-load={ "/panel/stack/" (name) } data-after-change {}
             }
         },
         View::Service(name) => html! {
             div data-load={ "/panel/routes/service/" (name) } data-interval="5" {}
-            div #configuration data-load={ "/panel/service/" (name) } data-after-change {}
-            details #settings {
-                summary { "Settings" }
-                div data-load={ "/panel/settings/" (name) } data-after-change {}
-            }
-            (usage_panel(&format!("service={name}")))
-            (failure_panel(&format!("/panel/failures?service={name}")))
-            (log_panel(&format!("/log?service={name}")))
-            section.panel {
-                h2 { "Versions" }
-                div data-load={ "/panel/versions/" (name) } data-after-change {}
-            }
         },
         View::Node(id) => usage_panel(&format!("node={id}")),
         View::Task(id) => html! {
@@ -186,13 +197,25 @@ pub fn log_panel(url: &str) -> Markup {
     html! {
         section.panel.log-panel data-log=(url) {
             div.toolbar {
-                h2 { "Logs" }
-                input type="search" placeholder="Filter logs…"
-                    aria-label="Filter log lines by text" autocomplete="off"
-                    spellcheck="false";
-                label { input type="checkbox" checked; " Follow" }
+                h2.visually-hidden { "Logs" }
+                input type="search" name="text" placeholder="Search logs" aria-label="Search logs"
+                    autocomplete="off" spellcheck="false";
+                select name="range" aria-label="Time range" autocomplete="off" {
+                    option value="" { "Latest lines" }
+                    option value="900" { "Last 15 minutes" }
+                    option value="3600" { "Last hour" }
+                    option value="86400" { "Last 24 hours" }
+                    option value="custom" { "Custom range" }
+                }
+                span.custom-range hidden {
+                    label { "From " input type="datetime-local" name="from"; }
+                    label { "To " input type="datetime-local" name="to"; }
+                }
+                label { input type="checkbox" name="follow" checked; " Follow" }
+                button type="button" name="download" { "Download" }
             }
             pre tabindex="0" role="group" aria-label="Log output" {}
+            p.hint role="status" {}
         }
     }
 }
@@ -210,31 +233,8 @@ pub fn message_page(title: &str, text: &str) -> String {
     minimal_page(title, &html! { p { (text) } })
 }
 
-/// Renders the page for requests without a session. `has_form` is set for the TLS server, which
-/// provides a login form.
-pub fn login_page(has_form: bool) -> String {
-    if !has_form {
-        let text = "Run swarmctl ui on your machine to open the web UI.";
-        return message_page("Log in", text);
-    }
-
-    let form = html! {
-        p {
-            "Select the context file generated by " code { "swarmctl client create" } " to log in. "
-            "The private key never leaves your browser."
-        }
-        form #login {
-            input type="file" name="file" required accept=".dockercontext"
-                aria-label="Client context file";
-            button.primary type="submit" { "Log in" }
-            p.danger role="status" {}
-        }
-        script src=(asset::url("login.js")) defer {}
-    };
-    minimal_page("Log in", &form)
-}
-
-fn minimal_page(title: &str, content: &Markup) -> String {
+/// Renders a page without the navigation.
+pub fn minimal_page(title: &str, content: &Markup) -> String {
     let page = html! {
         (DOCTYPE)
         html lang="en" {
@@ -246,13 +246,16 @@ fn minimal_page(title: &str, content: &Markup) -> String {
                 link rel="stylesheet" href=(asset::url("page.css"));
                 script src=(asset::url("replay.js")) {}
             }
-            body.message-page { main { h1 { (title) } (content) } }
+            body.message-page {
+                header.brand { img src=(asset::url("icon.svg")) alt=""; (PRODUCT_NAME) }
+                main { h1 { (title) } (content) }
+            }
         }
     };
     page.into_string()
 }
 
-/// Renders the page that stores the page key (the session's CSRF token) and redirects to the map.
+/// Renders the page that stores the page key (the session's CSRF token) and redirects to `/`.
 /// An HTTP redirect does not work, because browsers omit a `SameSite=Strict` cookie after a
 /// cross-site navigation.
 pub fn post_login_page(page_key: &str) -> String {

@@ -87,7 +87,7 @@ pub async fn versions(
     Ok(html! {
         table data-target=(name) {
             thead { tr {
-                th.num { "Version" } th { "Since" } th { "Author" } th { "Image" } th { "Result" }
+                th.num { "Revision" } th { "Since" } th { "Author" } th { "Image" } th { "Result" }
                 th { "Changed" } td {}
             } }
             tbody { @for (index, version) in versions.iter().enumerate() {
@@ -115,7 +115,7 @@ pub async fn versions(
                         span.muted { "current" }
                     } @else if may_restore(permissions, &service, version.spec) {
                         button type="button" data-action="rollback" data-value=(version.number) {
-                            "Restore this version…"
+                            "Restore this revision…"
                         }
                     } }
                 }

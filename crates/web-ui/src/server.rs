@@ -1,11 +1,11 @@
 //! HTTP server of the web UI: authentication, routes and handlers.
 
 mod auth;
+pub mod authenticator;
 mod budget;
-pub mod challenge;
 mod deploy;
 mod error;
-mod login;
+pub mod login;
 mod objects;
 mod stacks;
 
@@ -30,15 +30,17 @@ use hyper_util::service::TowerToHyperService;
 use serde::Deserialize;
 use swarm_api::id::random_id;
 use swarm_client::Connection;
-use swarm_rpc::LogSelector;
+use swarm_rpc::{LogContext, LogSelector};
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use self::challenge::{Authenticator, Challenges};
+use self::authenticator::Authenticator;
 use self::error::HttpError;
 use crate::action::{ServiceAction, set_availability};
 use crate::asset::ASSETS;
 use crate::cache::ClusterCache;
+use crate::cluster::stack_name;
 use crate::live::LiveViews;
+use crate::logs::LogFilter;
 use crate::page::{self, Layout};
 use crate::session::{MAX_PERMITS_PER_USER, Permits, Sessions, User};
 use crate::stack::deployer::Deployer;
@@ -84,7 +86,6 @@ pub struct Server(Arc<Inner>);
 struct Inner {
     live_views: LiveViews,
     sessions: Sessions,
-    challenges: Challenges,
     /// Limits the number of connections per user that are marked as busy.
     busy_permits: Permits,
     /// Permits for terminals. These are counted separately, because the HTTP server no longer owns
@@ -108,7 +109,6 @@ impl Server {
         Self(Arc::new(Inner {
             live_views,
             sessions: Sessions::default(),
-            challenges: Challenges::new(),
             busy_permits: Permits::default(),
             terminal_permits: Permits::default(),
             allowed_hosts,
@@ -162,7 +162,7 @@ impl Server {
 
     fn router(&self) -> Router {
         Router::new()
-            .route("/", get(view_page))
+            .route("/map", get(view_page))
             .route("/services", get(view_page))
             .route("/nodes", get(view_page))
             .route("/volumes", get(view_page))
@@ -176,7 +176,7 @@ impl Server {
             .route("/live", get(live_events))
             .route("/log", get(log_events))
             .route("/terminal/{task}", get(open_terminal))
-            .route("/service/{name}/{action}", post(run_service_action))
+            .route("/service/{name}/{action}", get(service_tab).post(run_service_action))
             .route("/node/{id}/{action}", post(run_node_action))
             .route("/panel/audit", get(panel_audit))
             .route("/panel/events", get(panel_events))
@@ -184,9 +184,7 @@ impl Server {
             .route("/panel/usage", get(panel_usage))
             .route("/panel/versions/{name}", get(panel_versions))
             .route("/panel/settings/{name}", get(panel_settings))
-            .route("/login", get(login::with_token).post(login::with_signature))
-            .route("/login/challenge", get(login::challenge))
-            .route("/logout", post(login::log_out))
+            .merge(login::routes())
             .route("/assets/{name}", get(serve_asset))
             .merge(objects::router())
             .fallback(not_found)
@@ -224,22 +222,46 @@ async fn view_page(
 ) -> Result<Response, HttpError> {
     let view = View::from_path(uri.path()).ok_or_else(HttpError::not_found)?;
     let (state, content) = server.0.live_views.snapshot(&view, &user.permissions).await;
-    let title = view.title(&server.0.live_views.cache().read());
-    let panels = page::panels(&view, &server.0.live_views.cache().read(), &user.permissions);
-    let main = maud::html! { (page::live_page(&view, &title, &state, &content)) (panels) };
+    let cluster = server.0.live_views.cache().read();
+    let title = view.title(&cluster);
+    let main = maud::html! {
+        (page::live_header(&view, &cluster))
+        (page::live_page(&view, &state, &content))
+        (page::panels(&view, &cluster, &user.permissions))
+    };
+    drop(cluster);
 
     let (scripts, styles): (&[&str], &[&str]) = match view {
         View::Map | View::Services | View::Events => (&["map.js"], &[]),
-        View::Service(_) => (&["logs.js", "charts.js"], &["objects.css"]),
         View::Node(_) => (&["charts.js"], &[]),
-        View::Stack(_) => (&[], &["objects.css"]),
-        View::Nodes => (&[], &[]),
-        View::Volumes => (&["objects.js"], &["objects.css"]),
+        View::Stack(_) | View::Service(_) | View::Nodes => (&[], &[]),
+        View::Volumes => (&["objects.js"], &[]),
         View::Task(_) => (&["xterm.js", "xterm-fit.js", "logs.js", "terminal.js"], &["xterm.css"]),
     };
 
     let layout = Layout { title: &title, path: uri.path(), scripts, styles, ..Layout::default() };
     Ok(server.render_page(layout, &user, &headers, &main))
+}
+
+async fn service_tab(
+    State(server): State<Server>,
+    Extension(user): Extension<User>,
+    uri: Uri,
+    headers: HeaderMap,
+) -> Result<Response, HttpError> {
+    let (name, tab) = page::service::parse_tab(uri.path()).ok_or_else(HttpError::not_found)?;
+    let panels = page::service::panels(name, tab).ok_or_else(HttpError::not_found)?;
+    let cache = server.0.live_views.cache();
+    let _subscriber = cache.subscribe_when_ready().await;
+    let header = page::service::header(&cache.read(), name, tab);
+
+    let scripts = match tab {
+        "/metrics" => &["charts.js"],
+        "/settings" => &["stack.js"],
+        _ => &["logs.js"],
+    };
+    let layout = Layout { title: name, path: uri.path(), scripts, ..Layout::default() };
+    Ok(server.render_page(layout, &user, &headers, &maud::html! { (header) (panels) }))
 }
 
 async fn usage_page(
@@ -282,34 +304,46 @@ fn sse_response(user: User, events: impl Stream<Item = Bytes> + Send + 'static) 
     ([(CONTENT_TYPE, "text/event-stream")], Body::from_stream(events)).into_response()
 }
 
-#[derive(Deserialize)]
-struct LogQuery {
-    #[serde(default)]
+/// The object whose logs are requested. Only one field is set.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct LogSource {
+    stack: String,
     service: String,
-    #[serde(default)]
     task: String,
-    /// Timestamp of the last received line, when reconnecting.
-    after: Option<i64>,
 }
 
 async fn log_events(
     State(server): State<Server>,
     Extension(user): Extension<User>,
-    Query(query): Query<LogQuery>,
+    Query(source): Query<LogSource>,
+    Query(filter): Query<LogFilter>,
     headers: HeaderMap,
 ) -> Result<Response, HttpError> {
+    let cache = server.0.live_views.cache().clone();
+    let subscriber = cache.subscribe_when_ready().await;
+
     let mut selector = LogSelector::default();
-    {
-        let cluster = server.0.live_views.cache().read();
-        match cluster.service(&query.service) {
-            Some(service) => selector.service_ids.push(service.id.clone()),
-            None if cluster.tasks.contains_key(&query.task) => selector.task_ids.push(query.task),
-            None => return Err(HttpError::not_found()),
+    if !source.task.is_empty() {
+        selector.task_ids.push(source.task);
+    }
+    for service in cache.read().services.values() {
+        let is_in_stack = !source.stack.is_empty() && stack_name(service) == source.stack;
+        if is_in_stack || [service.spec_name(), &service.id].contains(&source.service.as_str()) {
+            selector.service_ids.push(service.id.clone());
         }
     }
+    if selector == LogSelector::default() {
+        return Err(HttpError::not_found());
+    }
 
-    let after = last_event_id(&headers).and_then(|id| id.parse().ok()).or(query.after);
-    let lines = logs::follow(&user.connection.client(), selector, after).await?;
+    // The subscriber keeps the cache current, so that the lines of new tasks have a name.
+    let name_task = Box::new(move |context: &LogContext| {
+        let _subscriber = &subscriber;
+        logs::task_name(&cache.read(), context)
+    });
+    let filter = filter.resume(last_event_id(&headers));
+    let lines = logs::follow(&user.connection.client(), selector, filter, name_task).await?;
     Ok(sse_response(user, lines))
 }
 

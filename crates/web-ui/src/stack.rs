@@ -2,10 +2,11 @@
 //! data as panels. Panels are requested as the user, so the managers redact them for the user's
 //! role.
 //!
-//! - [`list`], [`summary`]: the state of all stacks and of one stack.
+//! - [`list`], [`summary`]: the start page, and the state of one stack.
 //! - [`source`], [`source_diff`]: Compose files and their differences.
 //! - [`history`]: revisions and rollbacks; [`plan`]: the effect of a deployment or rollback.
 //! - [`editor`], [`draft`], [`deployer`]: editing and deploying Compose files.
+//! - [`settings`], [`variables`]: the forms for a service, and for the variables of a stack.
 //! - [`git`], [`follow`]: the status and the settings of a followed repository.
 //! - [`migration`]: where each stack runs during a migration from Docker Swarm.
 //! - [`form`]: the fields that the editor and the follow form submit.
@@ -20,20 +21,31 @@ pub mod history;
 pub mod list;
 pub mod migration;
 pub mod plan;
+pub mod settings;
 pub mod source;
 pub mod source_diff;
 pub mod summary;
+pub mod variables;
 
 use maud::{Markup, html};
 use swarm_client::{CallError, Client, call};
 use swarm_rpc::{GetStackRequest, GetStackResponse};
 
+use crate::page;
+
 /// Interval in seconds at which pages reload the state of stacks.
 const REFRESH_SECONDS: u32 = 2;
 
 /// Tabs of a stack, as (path suffix, label).
-const TABS: [(&str, &str); 4] =
-    [("", "Services"), ("/source", "Source"), ("/history", "History"), ("/git", "Git")];
+const TABS: &[(&str, &str)] = &[
+    ("", "Overview"),
+    ("/logs", "Logs"),
+    ("/volumes", "Volumes"),
+    ("/history", "History"),
+    ("/variables", "Variables"),
+    ("/source", "Source"),
+    ("/git", "Git"),
+];
 
 /// A page below `/stack/NAME/`, and the panel that it loads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,10 +57,11 @@ pub enum Section {
     Rollback,
     Git,
     Follow,
+    Variables,
 }
 
 impl Section {
-    const ALL: [Self; 7] = [
+    const ALL: [Self; 8] = [
         Self::Source,
         Self::Edit,
         Self::History,
@@ -56,6 +69,7 @@ impl Section {
         Self::Rollback,
         Self::Git,
         Self::Follow,
+        Self::Variables,
     ];
 
     /// Parses a path segment.
@@ -72,6 +86,7 @@ impl Section {
             Self::Rollback => "rollback",
             Self::Git => "git",
             Self::Follow => "follow",
+            Self::Variables => "variables",
         }
     }
 
@@ -80,6 +95,7 @@ impl Section {
             Self::Source | Self::Edit => "/source",
             Self::History | Self::Changes | Self::Rollback => "/history",
             Self::Git | Self::Follow => "/git",
+            Self::Variables => "/variables",
         }
     }
 
@@ -97,10 +113,11 @@ impl Section {
     /// Renders the page.
     pub fn page(self, stack: &str, revision: u64) -> Markup {
         let interval = matches!(self, Self::History | Self::Git).then_some(REFRESH_SECONDS);
+        let is_form = matches!(self, Self::Edit | Self::Follow | Self::Variables);
         html! {
             (header(stack, self.tab()))
             div.stack-section data-load={ "/panel" (self.url(stack, revision)) }
-                data-interval=[interval] data-once[matches!(self, Self::Edit | Self::Follow)] {}
+                data-interval=[interval] data-once[is_form] {}
         }
     }
 }
@@ -110,16 +127,11 @@ impl Section {
 pub fn header(stack: &str, current_tab: &str) -> Markup {
     html! {
         div.page-header {
-            h1 { a.parent href="/stacks" { "Stacks" } " " (stack) }
+            h1 { a.parent href="/" { "Applications" } " " (stack) }
             div.stack-status data-load={ "/panel/status/" (stack) }
                 data-interval=(REFRESH_SECONDS) {}
         }
-        nav.tabs aria-label="Stack" {
-            @for (suffix, label) in TABS {
-                a href={ "/stack/" (stack) (suffix) }
-                    aria-current=[(suffix == current_tab).then_some("page")] { (label) }
-            }
-        }
+        (page::tabs("Stack", &format!("/stack/{stack}"), TABS, current_tab))
     }
 }
 

@@ -1,6 +1,7 @@
 //! Renders cluster state as HTML fragments that are updated independently. Rendering never blocks
 //! or reads the clock: equal state yields equal HTML, so only changes need to be sent.
 
+pub mod address;
 mod canary;
 mod diff;
 mod events;
@@ -9,7 +10,7 @@ mod map;
 mod node_details;
 mod nodes;
 mod service_details;
-mod services;
+pub mod services;
 mod stack_details;
 mod task_details;
 pub mod volumes;
@@ -42,7 +43,7 @@ impl View {
     pub fn from_path(path: &str) -> Option<Self> {
         let mut segments = path.strip_prefix('/')?.split('/');
         let view = match (segments.next()?, segments.next()) {
-            ("", None) => Self::Map,
+            ("map", None) => Self::Map,
             ("services", None) => Self::Services,
             ("nodes", None) => Self::Nodes,
             ("volumes", None) => Self::Volumes,
@@ -60,7 +61,7 @@ impl View {
     /// Returns the URL path. Names and IDs do not require percent-encoding.
     pub fn path(&self) -> String {
         match self {
-            Self::Map => "/".to_owned(),
+            Self::Map => "/map".to_owned(),
             Self::Services => "/services".to_owned(),
             Self::Nodes => "/nodes".to_owned(),
             Self::Volumes => "/volumes".to_owned(),

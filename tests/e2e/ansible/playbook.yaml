@@ -7,7 +7,7 @@
     - community.docker.docker_network:
         name: backend
         driver_options: {com.docker.network.driver.mtu: 1400}
-        ipam_config: [{subnet: 10.94.0.0/24, gateway: 10.94.0.1}]
+        ipam_config: [{subnet: 10.94.0.0/24}]
         labels: {tier: backend}
     - community.docker.docker_volume:
         name: data
@@ -57,6 +57,10 @@
         image: busybox
         args: [sleep, "1000"]
         replicas: 0
+        # These values equal the defaults.
+        stop_grace_period: 10s
+        restart_config: {condition: any, delay: 5s}
+        update_config: {parallelism: 1, monitor: 5s, order: stop-first}
         env: {SLOT: !unsafe "{{.Task.Slot}}"}
         logging: {driver: syslog, options: {syslog-address: "udp://127.0.0.1:514"}}
         limits: {memory: 64M}

@@ -48,11 +48,16 @@ fn read_until(stream: &mut UnixStream, suffix: &str) -> String {
 
 fn check_http_conventions(cluster: &Cluster) {
     let (json, text) = ("Content-Type: application/json", "Content-Type: text/plain");
+    let form = "Content-Type: application/x-www-form-urlencoded";
     for (request, header, body, status, expected) in [
         ("POST /volumes/create", text, "{}", 400, "unsupported Content-Type header (text/plain)"),
         ("POST /exec/none/start", json, "{} x", 400, "unexpected content after JSON"),
         ("OPTIONS /any", json, "", 200, "\r\n\r\n"),
-        ("GET /containers//cat/json", json, "", 301, "location: /containers/cat/json"),
+        ("GET /containers//cat/json", json, "", 301, "Location: /containers/cat/json"),
+        ("GET /plugins", json, "", 200, "\r\n\r\n[]\n"),
+        ("GET /version", json, "", 200, "}\n"),
+        ("GET /exec/none/json", json, "", 404, "}\n"),
+        ("POST /build/prune", form, "filters=x", 400, "invalid filter"),
         ("GET /v1.23/version", json, "", 400, "\r\n\r\nclient version 1.23 is too old"),
         ("GET /v1.49/info", json, "", 200, r#""BridgeNfIptables":false"#),
         ("POST /containers/none/attach", json, "", 404, "\r\n\r\nNo such container: none\r\n"),

@@ -168,9 +168,13 @@ fn start_tls_receiver(host: &Host) -> Receiver {
 fn logs_reach_receivers_after_outage_and_daemon_restart() {
     let host = Host::new();
     let ctl = |line: &str| host.cluster.shell("m1", &format!("swarmctl {line}"));
-    ctl("update --log-export http://127.0.0.1:4318 --log-export-header x-token=secret").ok();
+    ctl("cluster update --log-export http://127.0.0.1:4318 --log-export-header x-token=secret")
+        .ok();
     let address = format!("--default-log-opt syslog-address=udp://127.0.0.1:{RSYSLOG_PORT}");
-    ctl(&format!("update --default-log-driver syslog {address} --default-log-opt tag=task")).ok();
+    ctl(&format!(
+        "cluster update --default-log-driver syslog {address} --default-log-opt tag=task"
+    ))
+    .ok();
     let service = "--name web --container-label com.docker.stack.namespace=shop";
     ctl(&format!("service create -d {service} busybox sh -c 'echo from-task; sleep 1000'")).ok();
     let tcp = format!("syslog-address=tcp://127.0.0.1:{RSYSLOG_PORT}");

@@ -39,6 +39,13 @@ fn services_and_swarm_settings_behave_as_in_docker() {
     let error = docker(&format!("{create} -e 'A={{{{.Service.Labels.none}}}}' busybox")).failure();
     assert!(error.contains("map has no entry for key"), "{error}");
 
+    docker("network create local").ok();
+    let error = docker(&format!("{create} --network local busybox")).failure();
+    assert!(error.contains("The network local cannot be used with services"), "{error}");
+    docker("create --name idle --network local busybox true").ok();
+    let error = docker("network disconnect bridge idle").failure();
+    assert!(error.contains("is not connected to the network bridge"), "{error}");
+
     docker("network create -d overlay net").ok();
     for (name, flags, reason) in [
         ("relative", "--mount type=volume,target=data", "must be an absolute path"),

@@ -36,9 +36,6 @@ fn fields(kind: Kind, config: &Value, object: &Value) -> BTreeMap<String, String
     flatten("", &object, &mut fields);
     let ignored = ignored_prefixes(kind, config);
     fields.retain(|path, _| !ignored.iter().any(|prefix| path.starts_with(prefix)));
-    if let Some(value) = fields.remove(".Config.ExposedPorts.80") {
-        fields.insert(".Config.ExposedPorts.80/tcp".to_owned(), value);
-    }
     fields
 }
 
@@ -76,9 +73,6 @@ fn ignored_prefixes(kind: Kind, config: &Value) -> Vec<&'static str> {
     }
     if config["IPAM"]["Config"].is_null() {
         prefixes.push(".IPAM.Config");
-    }
-    if config["IPAM"]["Config"][0]["Gateway"].is_null() {
-        prefixes.push(".IPAM.Config[0].Gateway");
     }
     if config["HostConfig"]["PidsLimit"] == -1 {
         prefixes.push(".HostConfig.PidsLimit");

@@ -137,10 +137,15 @@ def is_malformed(lines):
     return any(re.search(r"^[^:]* |[\x01\x7f]", line) for line in lines)
 
 
+def needs_encoding(exchange):
+    return re.search("[<>`]", exchange.path) or re.search('[<>"]', exchange.query)
+
+
 # The aspects that a route changes on purpose, each with its reason and the affected exchanges.
 DELIBERATE = [
     ("rejected", "ambiguous path", lambda e: e.path in AMBIGUOUS_PATHS),
     ("rejected", "URL is not UTF-8", lambda e: "\udce9" in e.path + e.query),
+    ("rejected", "unencoded URL over HTTP/2", lambda e: e.version == "2" and needs_encoding(e)),
     ("rejected", "malformed request header", lambda e: is_malformed(e.request_headers)),
     ("response_headers", "malformed response header", lambda e: is_malformed(e.response_headers)),
     ("interim", "interim response to HTTP/1.0", lambda e: e.version == "1.0"),

@@ -62,6 +62,23 @@ fn supports_stages_secrets_logs_and_incremental_context() {
 
 #[test]
 #[ignore = "needs root, cli-plugins, docker"]
+fn steps_lock_caches_repeatedly_and_in_any_order() {
+    let docker = start();
+    let run = |ids: [&str; 3]| {
+        let [x, y, z] = ids.map(|id| format!("--mount=type=cache,sharing=locked,id={id}"));
+        format!("RUN {x},dst=/x {y},dst=/y {z},dst=/z echo same > /x/f && cp /z/f /out")
+    };
+    let (first, second) = (run(["a", "b", "a"]), run(["b", "a", "b"]));
+    let dockerfile =
+        format!("FROM busybox\n{first}\nFROM busybox\n{second}\nCOPY --from=0 /out /first\n");
+    docker.write_files(&[("app/Dockerfile", &dockerfile)]);
+
+    docker.build("");
+    assert_eq!(docker.run("docker run --rm app cat /first /out").ok(), "same\nsame");
+}
+
+#[test]
+#[ignore = "needs root, cli-plugins, docker"]
 fn build_and_prune_are_audited_once() {
     let docker = start();
     docker.cluster.ctl("m1", &["init"]).ok();
@@ -96,6 +113,16 @@ fn exports_to_directories_archives_and_registries() {
 
     let _registry = Registry::start(&docker.cluster, "m1");
     docker.run(&format!("docker build --push -t {REGISTRY_ADDR}/made app")).ok();
+
+    let cached = format!("{REGISTRY_ADDR}/cached");
+    docker.write_files(&[("ci/Dockerfile", "FROM busybox\nRUN head -c 9 /dev/urandom > /id\n")]);
+    let build = format!("docker build --cache-from type=registry,ref={cached} -t {cached} ci");
+    let layers = format!("docker inspect -f '{{{{.RootFS.Layers}}}}' {cached}");
+    docker.run(&format!("{build} --cache-to type=inline --push")).ok();
+    let pushed = docker.run(&layers).ok();
+    docker.run(&format!("docker rmi {cached} && docker builder prune -af && {build}")).ok();
+    assert_eq!(docker.run(&layers).ok(), pushed);
+
     docker
         .run(&format!("docker rmi {REGISTRY_ADDR}/made && docker pull {REGISTRY_ADDR}/made"))
         .ok();
@@ -216,9 +243,32 @@ fn run_steps_use_client_ssh_agent() {
 }
 
 #[test]
-#[ignore = "needs root, cli-plugins, docker, git"]
+#[ignore = "needs root, cli-plugins-new, docker"]
+fn newest_buildx_builds_from_stdin_and_a_url_and_prunes() {
+    let docker = Docker::start().with_plugins(&["cli-plugins-new/buildx/docker-buildx"]);
+    let dockerfile = "FROM busybox\nCOPY context.tar /www/\nCMD httpd -f -p 8099 -h /www\n";
+    docker.write_files(&[("app/Dockerfile", dockerfile), ("inner/Dockerfile", "FROM busybox\n")]);
+    docker.run("tar -cf app/context.tar -C inner . && tar -cC app . | docker build -t app -").ok();
+
+    docker.run("docker run -d --network host app").ok();
+    let fetch = "docker run --rm --network host busybox \
+                 wget -qO /dev/null http://127.0.0.1:8099/context.tar && echo up || true";
+    eventually("the server listens", || {
+        let output = docker.run(fetch).ok();
+        if output == "up" { Ok(()) } else { Err(output) }
+    });
+    docker.run("docker build http://127.0.0.1:8099/context.tar").ok();
+    docker.run("docker buildx prune -f --max-used-space 10gb").ok();
+
+    docker.write_files(&[("inner/Dockerfile.rego", "package docker\n")]);
+    let output = docker.run("tar -cC inner . | docker build - 2>&1 || true").ok();
+    assert!(output.contains("source policy is not supported"), "{output}");
+}
+
+#[test]
+#[ignore = "needs root, cli-plugins-new, docker, git"]
 fn git_repositories_are_added_and_built() {
-    let docker = start();
+    let docker = Docker::start().with_plugins(&["cli-plugins-new/buildx/docker-buildx"]);
     docker.write_files(&[
         ("source/app/Dockerfile", "FROM busybox\nADD git://127.0.0.1/source#v1:app/more /more\n"),
         ("source/app/more/file", "kept"),

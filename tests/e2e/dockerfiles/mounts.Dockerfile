@@ -14,4 +14,8 @@ RUN --mount=type=bind,from=tools,source=/opt/tool,target=/opt/tool,rw \
 RUN --mount=type=tmpfs,target=/scratch --mount=type=cache,id=apt,target=/var/cache/apt,sharing=locked,mode=0700 \
     touch /scratch/x /var/cache/apt/y && stat -c %a /var/cache/apt > /mode
 RUN --mount=type=cache,target=/var/lib/shop,uid=7,gid=8 stat -c '%u %g' /var/lib/shop > /cache-owner
+RUN --mount=type=cache,from=tools,source=/opt/tool,target=/opt/tool cp /opt/tool/bin/tool /opt/tool/kept
+RUN --mount=type=cache,from=tools,source=/opt/tool,target=/opt/tool grep -q tool /opt/tool/kept
+RUN --mount=from=scratch,target=/scratch test -z "$(ls /scratch)"
+COPY --from=scratch / /app/
 RUN --mount=type=secret,id=none cat /run/secrets/none 2>/dev/null || echo 'no secret' > /secret

@@ -117,6 +117,27 @@ fn task_and_route_changes_lose_no_requests() {
     assert_eq!(slow.receive().unwrap().body, "beep");
 }
 
+#[test]
+#[ignore = "needs root"]
+fn first_route_replaces_no_task() {
+    let cluster = Cluster::with_busybox(1, 1);
+    let options = "service create -q --name web --stop-signal KILL --update-monitor 1ms \
+                   --constraint node.role==worker --mount type=volume,target=/w busybox sh -c";
+    let args: Vec<&str> = options.split_whitespace().chain([SERVER]).collect();
+    cluster.ctl("m1", &args).ok();
+    let tasks = || cluster.shell("m1", "swarmctl service ps -q web").ok();
+    let before = tasks();
+
+    cluster.shell("m1", "swarmctl service update -q --route-add http://web.test web").ok();
+    wait_served(&cluster, 80, "web.test/");
+
+    cluster.lab().kill("w1").unwrap();
+    start_daemon(&cluster, "w1");
+    cluster.shell("m1", "swarmctl service update -q --route-add http://new.test web").ok();
+    wait_served(&cluster, 80, "new.test/");
+    assert_eq!(tasks(), before);
+}
+
 struct Fixture {
     cluster: Cluster,
     bin_dir: tempfile::TempDir,
@@ -279,7 +300,7 @@ fn serves_a_domain_only_on_its_nodes(cluster: &Cluster) {
         });
     };
 
-    let restrict = "swarmctl update --http-domain-constraint web.test=node.labels.web==yes";
+    let restrict = "swarmctl cluster update --http-domain-constraint web.test=node.labels.web==yes";
     cluster.shell("m1", "swarmctl node update --label-add web=yes m1").ok();
     cluster.shell("m1", restrict).ok();
     wait_status("w1", 503);
@@ -297,7 +318,7 @@ fn runs_only_where_it_is_needed(Fixture { cluster, .. }: &Fixture) {
     }
     wait_served(cluster, 8080, "web.test/");
     serves_a_domain_only_on_its_nodes(cluster);
-    cluster.shell("w1", "swarmctl leave").ok();
+    cluster.shell("w1", "swarmctl cluster leave").ok();
     wait_proxies(cluster, "w1", <[i32]>::is_empty);
     cluster.shell("m1", "swarmctl service rm web").ok();
     wait_proxies(cluster, "m1", <[i32]>::is_empty);

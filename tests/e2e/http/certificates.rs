@@ -1,7 +1,7 @@
 //! Certificates of routes from the cluster's CA, from secrets, and from an ACME server with each
 //! challenge type.
 
-mod servers;
+pub mod servers;
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
@@ -93,6 +93,29 @@ fn certificates_are_issued_and_renewed() {
             keys_of_a_removed_node_are_replaced_or_reported,
         ]
     );
+}
+
+#[test]
+#[ignore = "needs root, curl, knot, pebble"]
+fn web_ui_gets_an_acme_certificate_without_any_route() {
+    isolate_network();
+    let cluster = Cluster::on_lan(2, 0);
+    let servers = Servers::start(&cluster, &cluster.address("m1"));
+    std::fs::write(servers.path("secret"), SECRET).unwrap();
+    let f = Fixture { servers, cluster };
+
+    f.enable("--eab-id customer --eab-key-file secret").ok();
+    let link = f.ctl("ui enable ui.example.com").ok();
+    assert!(link.starts_with("https://ui.example.com:8443/login/invitation#"), "{link}");
+    f.wait_state("ui.example.com", "valid acme");
+
+    eventually("the follower serves the page with that certificate", || {
+        let mut curl = Command::new("curl");
+        curl.args(["-sSf", "-m", "10", "--noproxy", "*", "--cacert", &f.servers.path("root.pem")]);
+        curl.args(["--resolve", &format!("ui.example.com:8443:{}", f.cluster.address("m2"))]);
+        let outcome = Outcome::run(curl.arg(link.trim()));
+        if outcome.stdout.contains("New password") { Ok(()) } else { Err(outcome.stderr) }
+    });
 }
 
 fn cluster_ca_is_the_default(f: &Fixture) {

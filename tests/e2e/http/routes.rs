@@ -91,7 +91,7 @@ fn routes_are_managed_by_every_role() {
     let update = "service update -q shop_web";
     fixture.assert_rejected(&format!("--context operator {update} --route-add '*'"), "an admin");
     fixture.assert_rejected(&format!("--context viewer {update} --route-rm shop.test"), "viewer");
-    fixture.assert_rejected("--context operator update --http-port 81", "operator");
+    fixture.assert_rejected("--context operator cluster update --http-port 81", "operator");
     fixture.assert_rejected(
         "service create -d --name blog --route a.SHOP.test busybox",
         "route a.shop.test of service blog conflicts with route *.shop.test of service shop_web",
@@ -104,6 +104,8 @@ fn routes_are_managed_by_every_role() {
     fixture.wait_response("new.test/", "first");
     let report = fixture.ctl("doctor").stdout;
     assert!(report.contains("listen on port 81 ") && !report.contains("port 8080"), "{report}");
+    let routes = fixture.ctl("route ls").ok();
+    assert_eq!(routes.matches("port closed").count(), 1, "{routes}");
     fixture.ctl("--context operator service rollback -q shop_web").ok();
     fixture.wait_response("new.test/", " 404 ");
     assert_eq!(fixture.cluster.running_tasks("m1", "shop_web"), tasks);

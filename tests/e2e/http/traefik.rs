@@ -62,7 +62,7 @@ fn traefik_stack_works_unchanged() {
     fixture.wait_for_traefik();
     assert_eq!(fixture.ctl("route ls --format '{{.Route}}'").trim(), "");
 
-    let warnings = fixture.ctl("update --traefik-labels --http-access-log");
+    let warnings = fixture.ctl("cluster update --traefik-labels --http-access-log");
     for expected in [
         "the HTTP ingress replaces Traefik on port 80 and port 443",
         "label traefik.http.services.app.loadbalancer.healthcheck.path is not supported",
@@ -159,6 +159,6 @@ fn deploys_the_same_file_and_hides_credentials(fixture: &Fixture) {
 }
 
 fn opting_out_returns_the_ports(fixture: &Fixture) {
-    fixture.ctl("update --traefik-labels=false");
+    fixture.ctl("cluster update --traefik-labels=false");
     fixture.wait_for_traefik();
 }

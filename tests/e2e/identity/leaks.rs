@@ -69,7 +69,7 @@ fn trace_logs_contain_no_secrets() {
     let mut secrets: Vec<Vec<u8>> = vec![SECRET.into()];
     let mut collect_tokens = |cluster: &Cluster| {
         for role in ["worker", "manager"] {
-            let token = cluster.ctl("m2", &["join-token", "-q", role]).ok();
+            let token = cluster.ctl("m2", &["cluster", "join-token", "-q", role]).ok();
             let (_, secret) = token.rsplit_once('-').expect("token should contain a dash");
             secrets.push(secret.into());
         }
@@ -82,8 +82,13 @@ fn trace_logs_contain_no_secrets() {
     let custom = swarm_ca::Root::generate("mine", std::time::SystemTime::now())
         .expect("failed to generate root CA");
     let (dir, certificate, key) = super::write_root_files(&custom);
-    cluster.ctl("m2", &["ca", "--rotate", "-q", "--ca-cert", &certificate, "--ca-key", &key]).ok();
-    cluster.ctl("m1", &["join-token", "--rotate", "worker"]).ok();
+    cluster
+        .ctl(
+            "m2",
+            &["cluster", "ca", "--rotate", "-q", "--ca-cert", &certificate, "--ca-key", &key],
+        )
+        .ok();
+    cluster.ctl("m1", &["cluster", "join-token", "--rotate", "worker"]).ok();
     collect_tokens(&cluster);
     let mut keys = key_lines(&dir.path().join("ca.key"));
     for node in ["m1", "m2", "w1"] {

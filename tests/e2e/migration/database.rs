@@ -143,7 +143,7 @@ fn two_gigabytes_move_within_ten_seconds_of_downtime() {
     let database = Database::deploy(&hosts);
     hosts.form_cluster("worker");
 
-    // The client then appends to a file of almost 1 GB, which the final pass has to read again.
+    // The client then appends to a file of almost 1 GB, which the final round has to read again.
     let fill =
         "INSERT INTO rows SELECT i, repeat(md5(i::text), 32) FROM generate_series(1, 1750000) i";
     database.query(Side::Docker, fill);

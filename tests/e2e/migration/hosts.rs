@@ -104,7 +104,7 @@ impl Hosts {
         }
 
         self.run(&format!("swarmctl init --advertise-addr {}", self.cluster.address("m1"))).ok();
-        let instructions = self.run(&format!("swarmctl join-token {role}")).ok();
+        let instructions = self.run(&format!("swarmctl cluster join-token {role}")).ok();
         let join = instructions.lines().find(|line| line.contains("swarmctl join ")).unwrap();
         for host in &HOSTS[1..] {
             self.run_on(host, join).ok();

@@ -71,7 +71,7 @@ fn assert_blocked(hosts: &Hosts, service: &str, expected: &str) {
 }
 
 fn only_admins_have_access(hosts: &Hosts) {
-    hosts.run("swarmctl update --remote-api on").ok();
+    hosts.run("swarmctl cluster update --remote-api on").ok();
 
     for role in ["viewer", "operator"] {
         let scope = if role == "operator" { "--stack other" } else { "" };

@@ -50,7 +50,7 @@ impl Testbed {
         testbed.serve_outside();
 
         // On a slow machine, the restart of a daemon must not make its node count as down.
-        testbed.ctl("update --dispatcher-heartbeat 40s").ok();
+        testbed.ctl("cluster update --dispatcher-heartbeat 40s").ok();
 
         let subnets = format!("--subnet {SUBNET} --ipv6 --subnet {SUBNET6}");
         testbed.ctl(&format!("network create --attachable {subnets} net")).ok();

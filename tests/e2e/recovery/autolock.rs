@@ -7,7 +7,7 @@ use super::{
 };
 
 const LOCKED_MESSAGE: &str = "Swarm is encrypted and needs to be unlocked before it can be \
-    used. Please use \"swarmctl unlock\" to unlock it.";
+    used. Please use \"swarmctl cluster unlock\" to unlock it.";
 
 /// Reads a node's lock file, which changes whenever the unlock key does.
 fn read_lock_file(cluster: &Cluster, node: &str) -> String {
@@ -36,9 +36,9 @@ fn certificate_pem(cluster: &Cluster, node: &str) -> String {
 /// Checks that a node can leave without its unlock key.
 fn leave_without_key(cluster: &Cluster, node: &str) {
     restart(cluster, node);
-    let error = cluster.ctl(node, &["leave"]).failure();
+    let error = cluster.ctl(node, &["cluster", "leave"]).failure();
     assert!(error.contains("To leave without the key, use `--force`"), "{error}");
-    let output = cluster.ctl(node, &["leave", "--force"]).ok();
+    let output = cluster.ctl(node, &["cluster", "leave", "--force"]).ok();
     assert!(output.contains("Node left the swarm"), "{output}");
     assert!(cluster.ctl(node, &["info"]).ok().contains("Swarm: inactive"));
     assert!(!cluster.state_dir(node).join("cluster/store.key").exists());
@@ -46,11 +46,11 @@ fn leave_without_key(cluster: &Cluster, node: &str) {
 
 /// Checks that the unlock commands fail while autolock is off.
 fn assert_not_locked(cluster: &Cluster) {
-    let error = cluster.ctl("m1", &["unlock-key"]).failure();
+    let error = cluster.ctl("m1", &["cluster", "unlock-key"]).failure();
     assert!(error.contains("no unlock key is set"), "{error}");
-    let error = cluster.ctl("m1", &["unlock-key", "--rotate"]).failure();
+    let error = cluster.ctl("m1", &["cluster", "unlock-key", "--rotate"]).failure();
     assert!(error.contains("cannot rotate because autolock is not turned on"), "{error}");
-    assert!(cluster.ctl("m1", &["unlock"]).failure().contains("swarm is not locked"));
+    assert!(cluster.ctl("m1", &["cluster", "unlock"]).failure().contains("swarm is not locked"));
 }
 
 #[test]
@@ -61,8 +61,8 @@ fn locked_manager_rejects_requests_until_unlocked() {
     assert_not_locked(&cluster);
 
     let certificate = certificate_pem(&cluster, "m2");
-    let output = cluster.ctl("m1", &["update", "--autolock"]).ok();
-    let key = cluster.ctl("m2", &["unlock-key", "-q"]).ok();
+    let output = cluster.ctl("m1", &["cluster", "update", "--autolock"]).ok();
+    let key = cluster.ctl("m2", &["cluster", "unlock-key", "-q"]).ok();
     assert!(output.ends_with("Swarm updated.") && output.contains(&key), "{output}");
     assert!(key.starts_with("SWMKEY-1-"), "{key}");
     for node in ["m1", "m2", "m3"] {
@@ -75,11 +75,16 @@ fn locked_manager_rejects_requests_until_unlocked() {
     let before = container_pids_on(&cluster, "s", &["m2"]);
     restart(&cluster, "m2");
     assert!(cluster.ctl("m2", &["info"]).ok().contains("Swarm: locked"));
-    for args in [&["node", "ls"][..], &["service", "ls"], &["unlock-key"], &["init"]] {
+    for args in [&["node", "ls"][..], &["service", "ls"], &["cluster", "unlock-key"], &["init"]] {
         let error = cluster.ctl("m2", args).failure();
         assert!(error.contains(LOCKED_MESSAGE), "{args:?}: {error}");
     }
-    assert!(cluster.ctl("m2", &["leave"]).failure().contains("Swarm is encrypted and locked."));
+    assert!(
+        cluster
+            .ctl("m2", &["cluster", "leave"])
+            .failure()
+            .contains("Swarm is encrypted and locked.")
+    );
     assert_eq!(
         container_pids_on(&cluster, "s", &["m2"]),
         before,
@@ -87,10 +92,10 @@ fn locked_manager_rejects_requests_until_unlocked() {
     );
     let wrong_key = format!("SWMKEY-1-{}", "A".repeat(43));
     for invalid in [wrong_key.as_str(), "nonsense", ""] {
-        let error = ctl_with_input(&cluster, "m2", &["unlock"], invalid).failure();
+        let error = ctl_with_input(&cluster, "m2", &["cluster", "unlock"], invalid).failure();
         assert!(error.contains("swarm could not be unlocked: invalid key provided"), "{error}");
     }
-    ctl_with_input(&cluster, "m2", &["unlock"], &key).ok();
+    ctl_with_input(&cluster, "m2", &["cluster", "unlock"], &key).ok();
     eventually("m2 is a manager again", || {
         let actual = node_rows(&cluster, "m2");
         let ready = actual.iter().filter(|n| n.contains(" Ready ")).count();
@@ -100,19 +105,19 @@ fn locked_manager_rejects_requests_until_unlocked() {
 
     // A new unlock key replaces the old one on every manager.
     let locks = ["m1", "m2", "m3"].map(|node| read_lock_file(&cluster, node));
-    let new_key = cluster.ctl("m3", &["unlock-key", "--rotate", "-q"]).ok();
+    let new_key = cluster.ctl("m3", &["cluster", "unlock-key", "--rotate", "-q"]).ok();
     for (node, before) in ["m1", "m2", "m3"].iter().zip(&locks) {
         wait_locked(&cluster, node, before);
     }
     restart(&cluster, "m3");
-    let error = ctl_with_input(&cluster, "m3", &["unlock"], &key).failure();
+    let error = ctl_with_input(&cluster, "m3", &["cluster", "unlock"], &key).failure();
     assert!(error.contains("invalid key provided"), "{error}");
-    ctl_with_input(&cluster, "m3", &["unlock"], &new_key).ok();
+    ctl_with_input(&cluster, "m3", &["cluster", "unlock"], &new_key).ok();
     leave_without_key(&cluster, "m2");
 
     // Without autolock, a manager starts without the key.
     eventually("autolock is disabled", || {
-        let updated = cluster.ctl("m1", &["update", "--autolock=false"]);
+        let updated = cluster.ctl("m1", &["cluster", "update", "--autolock=false"]);
         if updated.code == Some(0) { Ok(()) } else { Err(updated.stderr) }
     });
     eventually("m1 stores its keys unlocked", || {
@@ -126,7 +131,7 @@ fn locked_manager_rejects_requests_until_unlocked() {
     });
 }
 
-/// Checks that `swarmctl update FLAG` fails, also when it is repeated, until m1 can use its lock
+/// Checks that `swarmctl cluster update FLAG` fails, also when it is repeated, until m1 can use its lock
 /// file again.
 fn update_with_unusable_lock_file(cluster: &Cluster, flag: &str) {
     let path = cluster.state_dir("m1").join("cluster/lock.json");
@@ -135,18 +140,18 @@ fn update_with_unusable_lock_file(cluster: &Cluster, flag: &str) {
     std::fs::create_dir(&path).expect("failed to create a directory");
 
     for _ in 0..2 {
-        let error = cluster.ctl("m1", &["update", flag]).failure();
+        let error = cluster.ctl("m1", &["cluster", "update", flag]).failure();
         assert!(error.contains("keep the previous unlock key"), "{error}");
     }
 
     // This must not suggest that it has undone a pending `--autolock=false`.
-    let error = cluster.ctl("m1", &["update", "--autolock"]).failure();
+    let error = cluster.ctl("m1", &["cluster", "update", "--autolock"]).failure();
     assert!(error.contains("--autolock was not applied"), "{error}");
 
     std::fs::remove_dir(&path).expect("failed to remove a directory");
     std::fs::rename(&moved_path, &path).expect("failed to restore the lock file");
     eventually("the change is confirmed", || {
-        let updated = cluster.ctl("m1", &["update", flag]);
+        let updated = cluster.ctl("m1", &["cluster", "update", flag]);
         if updated.code == Some(0) { Ok(()) } else { Err(updated.stderr) }
     });
 }
@@ -162,8 +167,8 @@ fn repeated_update_fails_until_the_change_is_on_disk() {
     wait_nodes(&cluster, "m1", &["m1 Ready Leader"]);
 
     // The restarted manager rewrites its lock file, which must be finished before it is moved.
-    cluster.ctl("m1", &["update", "--autolock"]).ok();
-    cluster.ctl("m1", &["update", "--autolock=false"]).ok();
+    cluster.ctl("m1", &["cluster", "update", "--autolock"]).ok();
+    cluster.ctl("m1", &["cluster", "update", "--autolock=false"]).ok();
 
     update_with_unusable_lock_file(&cluster, "--autolock");
     restart(&cluster, "m1");
@@ -174,20 +179,20 @@ fn repeated_update_fails_until_the_change_is_on_disk() {
 #[ignore = "needs root"]
 fn manager_without_quorum_suggests_unlocking_the_others() {
     let cluster = Cluster::new(2, 0);
-    cluster.ctl("m1", &["update", "--autolock"]).ok();
-    let key = cluster.ctl("m1", &["unlock-key", "-q"]).ok();
+    cluster.ctl("m1", &["cluster", "update", "--autolock"]).ok();
+    let key = cluster.ctl("m1", &["cluster", "unlock-key", "-q"]).ok();
     for node in ["m1", "m2"] {
         wait_locked(&cluster, node, "");
         restart(&cluster, node);
     }
 
-    ctl_with_input(&cluster, "m1", &["unlock"], &key).ok();
+    ctl_with_input(&cluster, "m1", &["cluster", "unlock"], &key).ok();
     eventually("m1 suggests to unlock m2", || {
         let error = cluster.ctl("m1", &["config", "create", "c", "/etc/hostname"]).failure();
-        if error.contains("run 'swarmctl unlock' on it") { Ok(()) } else { Err(error) }
+        if error.contains("run 'swarmctl cluster unlock' on it") { Ok(()) } else { Err(error) }
     });
 
-    ctl_with_input(&cluster, "m2", &["unlock"], &key).ok();
+    ctl_with_input(&cluster, "m2", &["cluster", "unlock"], &key).ok();
     eventually("the cluster has a leader", || cluster.leader("m1"));
 }
 
@@ -195,7 +200,7 @@ fn manager_without_quorum_suggests_unlocking_the_others() {
 #[ignore = "needs root"]
 fn snapshot_restores_a_cluster_whose_unlock_key_is_lost() {
     let cluster = Cluster::new(1, 0);
-    cluster.ctl("m1", &["update", "--autolock"]).ok();
+    cluster.ctl("m1", &["cluster", "update", "--autolock"]).ok();
     cluster.ctl("m1", &["secret", "create", "kept", "/etc/hostname"]).ok();
     let (snapshot, recovery_key) = save_snapshot(&cluster, "m1");
     cluster.lab().kill("m1").expect("failed to kill daemon");
@@ -209,15 +214,15 @@ fn snapshot_restores_a_cluster_whose_unlock_key_is_lost() {
         cluster.state_dir("m1").display()
     );
     let plan = cluster.ctl("m1", &recover.split(' ').collect::<Vec<_>>()).ok();
-    assert!(plan.contains("run 'swarmctl unlock-key'"), "{plan}");
+    assert!(plan.contains("run 'swarmctl cluster unlock-key'"), "{plan}");
 
     cluster.lab().start("m1").expect("failed to start daemon");
     eventually("m1 starts unlocked", || cluster.leader("m1"));
-    let key = cluster.ctl("m1", &["unlock-key", "-q"]).ok();
+    let key = cluster.ctl("m1", &["cluster", "unlock-key", "-q"]).ok();
     wait_locked(&cluster, "m1", "");
 
     restart(&cluster, "m1");
-    ctl_with_input(&cluster, "m1", &["unlock"], &key).ok();
+    ctl_with_input(&cluster, "m1", &["cluster", "unlock"], &key).ok();
     eventually("m1 is the leader again", || cluster.leader("m1"));
     assert_eq!(cluster.ctl("m1", &["secret", "ls", "--format", "{{.Name}}"]).ok(), "kept");
 }
@@ -240,14 +245,14 @@ fn key_takes_effect_only_after_it_was_printed() {
     assert!(error.contains("failed to print the new unlock key"), "{error}");
     assert_not_locked(&cluster);
 
-    ctl_with_closed_stdout(&cluster, &["update", "--autolock"]).failure();
+    ctl_with_closed_stdout(&cluster, &["cluster", "update", "--autolock"]).failure();
     assert_not_locked(&cluster);
 
-    let output = cluster.ctl("m1", &["update", "--autolock"]).ok();
-    ctl_with_closed_stdout(&cluster, &["unlock-key", "--rotate"]).failure();
-    assert_eq!(cluster.ctl("m1", &["update", "--autolock"]).ok(), "Swarm updated.");
+    let output = cluster.ctl("m1", &["cluster", "update", "--autolock"]).ok();
+    ctl_with_closed_stdout(&cluster, &["cluster", "unlock-key", "--rotate"]).failure();
+    assert_eq!(cluster.ctl("m1", &["cluster", "update", "--autolock"]).ok(), "Swarm updated.");
 
-    let key = cluster.ctl("m1", &["unlock-key", "-q"]).ok();
+    let key = cluster.ctl("m1", &["cluster", "unlock-key", "-q"]).ok();
     assert!(output.contains(&key), "{output}");
 }
 
@@ -256,7 +261,7 @@ fn key_takes_effect_only_after_it_was_printed() {
 fn concurrent_commands_do_not_succeed_with_different_first_keys() {
     let cluster = Cluster::unjoined(1);
     cluster.ctl("m1", &["init"]).ok();
-    let enable = || cluster.ctl("m1", &["update", "--autolock"]);
+    let enable = || cluster.ctl("m1", &["cluster", "update", "--autolock"]);
 
     for _ in 0..10 {
         let outcomes = std::thread::scope(|scope| {
@@ -264,13 +269,13 @@ fn concurrent_commands_do_not_succeed_with_different_first_keys() {
             [enable(), other.join().expect("thread should not panic")]
         });
 
-        let key = cluster.ctl("m1", &["unlock-key", "-q"]).ok();
+        let key = cluster.ctl("m1", &["cluster", "unlock-key", "-q"]).ok();
         for outcome in outcomes {
             let has_other_key = outcome.stdout.contains("SWMKEY") && !outcome.stdout.contains(&key);
             assert_eq!(outcome.code != Some(0), has_other_key, "{outcome:?}");
         }
 
-        cluster.ctl("m1", &["update", "--autolock=false"]).ok();
+        cluster.ctl("m1", &["cluster", "update", "--autolock=false"]).ok();
     }
 }
 
@@ -279,10 +284,10 @@ fn concurrent_commands_do_not_succeed_with_different_first_keys() {
 fn init_with_autolock_and_demotion_removes_keys() {
     let cluster = Cluster::unjoined(3);
     let output = cluster.ctl("m1", &["init", "--autolock"]).ok();
-    let key = cluster.ctl("m1", &["unlock-key", "-q"]).ok();
+    let key = cluster.ctl("m1", &["cluster", "unlock-key", "-q"]).ok();
     assert!(output.contains(&format!("    {key}\n")), "{output}");
     wait_locked(&cluster, "m1", "");
-    let token = cluster.ctl("m1", &["join-token", "-q", "manager"]).ok();
+    let token = cluster.ctl("m1", &["cluster", "join-token", "-q", "manager"]).ok();
     for node in ["m2", "m3"] {
         cluster.ctl(node, &["join", "--token", &token, &cluster.address("m1")]).ok();
         wait_locked(&cluster, node, "");

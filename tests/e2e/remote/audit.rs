@@ -60,7 +60,7 @@ fn audits_every_mutating_call_once() {
     cluster.shell("w1", "swarmctl container rm c1").ok();
     std::fs::write(remote.home.path().join("Dockerfile"), "FROM busybox\nRUN false\n").unwrap();
     assert_ne!(remote.ctl("admin", "build -t broken:1 .").code, Some(0));
-    cluster.ctl("w1", &["leave"]).ok();
+    cluster.ctl("w1", &["cluster", "leave"]).ok();
 
     let expected = [
         "root@m1|init|node m1|m1|done",

@@ -115,7 +115,7 @@ fn host_access_blocks_exec_and_label_updates() {
 fn operator_service_gets_user_namespace_and_quota() {
     let remote = cluster_with_operator(0);
     let cluster = &remote.cluster;
-    cluster.ctl("m1", &["update", "--default-userns", "host"]).ok();
+    cluster.ctl("m1", &["cluster", "update", "--default-userns", "host"]).ok();
 
     // This container is older than the policy of its stack.
     let blog = "--label com.docker.stack.namespace=blog";
@@ -209,15 +209,15 @@ fn operator_manages_only_the_volumes_of_its_stack() {
     let target = remote.home.path().display().to_string();
     remote.ctl("ops", &format!("backup-target create disk {target}")).failure();
     cluster.ctl("m1", &["backup-target", "create", "--local", "disk", &target]).ok();
-    cluster.ctl("m1", &["volume", "backup", "bank_data"]).ok();
+    cluster.ctl("m1", &["volume", "backup", "create", "bank_data"]).ok();
 
     let other = if cluster.task_hosts("m1", "shop_db") == ["m1"] { "w1" } else { "m1" };
     remote.ctl("ops", &format!("volume move shop_data {other}")).ok();
-    remote.ctl("ops", "volume backup shop_data").ok();
+    remote.ctl("ops", "volume backup create shop_data").ok();
     for line in [
         "volume move bank_data w1",
-        "volume backup bank_data",
-        "volume backups bank_data",
+        "volume backup create bank_data",
+        "volume backup ls bank_data",
         "volume abandon --force --yes bank_data",
         "volume restore bank_data --to shop_stolen",
         "volume restore shop_data --force --to bank_data",

@@ -54,9 +54,9 @@ fn ports_follow_the_setting_and_the_role() {
     let create = "service create -d --replicas 0 --no-resolve-image";
     remote.ctl("admin", &format!("{create} --name web -p 9000:80 busybox")).ok();
     for (line, reason) in [
-        ("update --remote-ui 9000", "service web"),
-        ("update --remote-ui 2377", "cluster traffic"),
-        ("update --https-port 2376", "HTTP ingress"),
+        ("cluster update --remote-ui 9000", "service web"),
+        ("cluster update --remote-ui 2377", "cluster traffic"),
+        ("cluster update --https-port 2376", "HTTP ingress"),
         ("service update -d --publish-add 2376:80 web", "remote access"),
     ] {
         let error = remote.ctl("admin", line).failure();
@@ -68,7 +68,7 @@ fn ports_follow_the_setting_and_the_role() {
     let other_program =
         cluster.lab().run_in_netns("m1", || BackgroundProcess::start(&mut occupy)).unwrap();
     wait_port(&remote, "m1", UI_PORT, true);
-    remote.ctl("admin", "update --remote-ui on --remote-name swarm.test").ok();
+    remote.ctl("admin", "cluster update --remote-ui on --remote-name swarm.test").ok();
     wait_problem(&remote, true);
     drop(other_program);
     wait_login_page(&remote);
@@ -83,7 +83,7 @@ fn ports_follow_the_setting_and_the_role() {
     let mut events = remote.command("admin", "events");
     let mut events = events.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
     remote.wait_authorized("admin");
-    remote.ctl("admin", "update --remote-api off --remote-ui off").ok();
+    remote.ctl("admin", "cluster update --remote-api off --remote-ui off").ok();
     wait_port(&remote, "m1", API_PORT, false);
     wait_port(&remote, "m1", UI_PORT, false);
     eventually("the open stream ends", || events.try_wait().unwrap().ok_or("it runs".to_owned()));

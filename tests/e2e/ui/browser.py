@@ -8,6 +8,7 @@ import re
 import ssl
 import sys
 import threading
+from pathlib import Path
 from urllib.parse import urlencode
 
 from axe_playwright_python.base import AXE_SCRIPT
@@ -15,6 +16,7 @@ from playwright.sync_api import expect, sync_playwright
 
 # Leader elections, image pulls and node failure detection can be slow on a loaded machine.
 TIMEOUT_MS = 60_000
+PASSWORD = "correct horse battery"
 DESKTOP = {"width": 1280, "height": 800}
 PHONE = {"width": 390, "height": 844}
 # Upper bound on the number of tab stops in a page.
@@ -51,6 +53,12 @@ def check_accessibility(page):
     check_layout(page, DESKTOP, "light")
 
 
+def click(page, *names):
+    """Clicks each named link or button."""
+    for name in names:
+        page.get_by_role("link", name=name, exact=True).or_(page.get_by_role("button", name=name, exact=True)).first.click()
+
+
 def press(page, *names):
     """Tabs to each named link or button and activates it with Enter."""
     focused_name_js = "(document.activeElement.ariaLabel ?? document.activeElement.textContent).trim()"
@@ -67,6 +75,7 @@ def press(page, *names):
 def test_live_views(page, address):
     """Tests task rescheduling on the map, log streaming and the terminal."""
     page.goto(address)
+    page.get_by_role("link", name="Cluster", exact=True).click()
     blocks = page.locator(".map .node .task.running[data-slot^='logger.']")
     expect(blocks).to_have_count(3)
     check_accessibility(page)
@@ -76,14 +85,15 @@ def test_live_views(page, address):
     expect(worker.locator("strong.danger").first).to_contain_text("down")
     expect(blocks).to_have_count(3)
 
-    page.get_by_role("link", name="Services", exact=True).click()
+    click(page, "Applications", "Services")
     check_accessibility(page)
     page.get_by_role("link", name="logger").first.click()
+    click(page, "Logs")
     expect(page.locator(".log-panel pre")).to_contain_text(XSS_PAYLOAD)
-    page.get_by_text("Settings").click()
+    click(page, "Inspect")
     expect(page.locator("#settings pre")).to_contain_text(f'"note": "{XSS_PAYLOAD}"')
     check_accessibility(page)
-    page.get_by_role("button", name="Scale…").click()
+    click(page, "Overview", "Scale…")
     page.get_by_label("Number of tasks").fill("2")
     page.get_by_role("button", name="Scale", exact=True).click()
     expect(page.locator("#overview")).to_contain_text("2/2")
@@ -101,8 +111,8 @@ def test_live_views(page, address):
     check_accessibility(page)
     page.keyboard.type("exit\n")
     expect(page.locator("#terminal")).to_contain_text("shell exited with code 0")
-    for name in ("Events", "Usage"):
-        page.get_by_role("link", name=name).click()
+    for area, name in (("Monitoring", "Events"), ("Cluster", "Usage")):
+        click(page, area, name)
         expect(page.get_by_role("heading", name=name, exact=True)).to_be_visible()
         check_accessibility(page)
     with page.expect_response("**/panel/usage?range=10m"):
@@ -115,14 +125,14 @@ def test_live_views(page, address):
 
 def check_service_history(page):
     """Checks the charts and failures of a routed service whose second version was rolled back."""
-    page.get_by_role("link", name="Services", exact=True).click()
-    page.get_by_role("link", name="shop", exact=True).first.click()
+    click(page, "Applications", "shop", "History")
     expect(page.locator("#failures pre").first).to_have_text(XSS_PAYLOAD)
     expect(page.locator("[data-load^='/panel/versions'] pre")).to_have_text(XSS_PAYLOAD)
 
     def chart(title):
         return page.locator(".chart", has=page.get_by_role("slider", name=f"{title} over time"))
 
+    click(page, "Metrics")
     page.get_by_label("Time range").select_option("7d")
     expect(page.locator(".x-axis").first).to_contain_text("7 d")
     expect(chart("Requests")).to_contain_text(re.compile(r"peak [\d.]*[1-9][\d.]*/s"))
@@ -141,8 +151,8 @@ def preview_changes(page, file):
 def test_deploy(page, address):
     """Deploys and updates a stack and drains a node, using keyboard navigation except to fill in the form."""
     page.goto(address)
-    expect(page.locator(".node").first).to_be_visible()
-    press(page, "Stacks", "Deploy a stack")
+    expect(page.locator("main")).to_contain_text("No applications yet")
+    press(page, "Deploy a stack")
     output = page.locator("#preview")
     page.get_by_label("Stack name").fill("shop")
     file = "services:\n  web:\n    image: busybox\n    command: sleep 1000\n    stop_grace_period: 1s\n    replicas: 2\n"
@@ -174,9 +184,9 @@ def test_deploy(page, address):
     expect(task).not_to_have_attribute("href", previous_href)
     expect(overview).to_contain_text("2/2")
 
-    press(page, "Map", "w1", "Drain…", "Drain")
+    press(page, "Cluster", "w1", "Drain…", "Drain")
     expect(overview).to_contain_text("drained")
-    press(page, "Map")
+    press(page, "Cluster")
     manager = page.locator(".node", has=page.get_by_role("link", name="m1", exact=True))
     expect(manager.locator(".task.running")).to_have_count(2)
 
@@ -184,6 +194,7 @@ def test_deploy(page, address):
 def test_failover(page, address):
     """Tests that updates continue after leader failover and that the page reports stale data after quorum loss."""
     page.goto(address)
+    click(page, "Cluster")
     expect(page.locator("#live-indicator")).to_be_visible()
     notify_harness("kill-leader")
     expect(page.get_by_role("link", name="late").first).to_be_visible()
@@ -195,32 +206,41 @@ def test_failover(page, address):
 
 
 def log_in(page, address, file):
-    page.goto(address)
+    """Signs in as the user whose invitation link is in the file NAME.link. The first call uses up the link."""
+    file = Path(file)
+    if file.exists():
+        page.goto(f"{address}login/invitation#{file.read_text().strip().split('#')[1]}")
+        file.unlink()
+        page.get_by_label("New password").fill(PASSWORD)
+        page.get_by_label("Repeat the password").fill(PASSWORD)
+    else:
+        page.goto(address)
+        page.get_by_label("Name").fill(file.stem)
+        page.get_by_label("Password").fill(PASSWORD)
     check_accessibility(page)
-    page.get_by_label("Client context file").set_input_files(file)
-    page.get_by_role("button", name="Log in").click()
-    expect(page.locator(".node").first).to_contain_text("m1")
+    page.get_by_role("button", name="Sign in").click()
+    expect(page.get_by_role("heading", name="Applications", exact=True)).to_be_visible()
 
 
 def test_login(page, address, file):
-    """Tests login with a client file, logout, role enforcement and revocation."""
+    """Tests an invitation, a password, logout, role enforcement and the removal of the user."""
     log_in(page, address, file)
     page.get_by_role("button", name="Log out").click()
-    expect(page.get_by_label("Client context file")).to_be_visible()
+    expect(page.get_by_role("heading", name="Sign in")).to_be_visible()
     log_in(page, address, file)
-    page.locator(".node a").first.click()
+    click(page, "Cluster", "m1")
     expect(page.locator("#overview")).to_contain_text("manager (leader)")
     expect(page.locator(".account")).to_contain_text("reader viewer")
     expect(page.locator("main button[data-action]")).to_have_count(0)
-    notify_harness("revoke-client")
-    expect(page.get_by_label("Client context file")).to_be_visible()
+    notify_harness("remove-user")
+    expect(page.get_by_role("heading", name="Sign in")).to_be_visible()
 
 
 def benchmark(page, address, file):
     """Prints first contentful paint times, then holds many event streams open until stdin is closed."""
     log_in(page, address, file)
     paint_time_js = "performance.getEntriesByName('first-contentful-paint')[0]?.startTime ?? 0"
-    for path, name in (("", "map"), ("services", "services")):
+    for path, name in (("map", "map"), ("services", "services")):
         times = []
         while len(times) < LOAD_SAMPLES:
             page.goto(address + path)

@@ -30,6 +30,7 @@ swarmctl network create spare
 swarmctl volume create scratch
 swarmctl run -d --name cache --stop-signal KILL -e TOKEN=hunter2 busybox \
   sh -c 'echo "<img src=x onerror=alert(1)>"; sleep 1000'
-swarmctl client create --role admin admin
-swarmctl client create --role operator --stack shop operator
-swarmctl client create --role viewer viewer
+swarmctl user invite --role admin admin > admin.link
+swarmctl user invite --role operator --stack shop operator > operator.link
+swarmctl user invite --role viewer viewer > viewer.link
+swarmctl client create --role viewer viewer-laptop

@@ -5,11 +5,7 @@ Usage: pages.py CHROMIUM SCENARIO ADDRESS DIRECTORY
 DIRECTORY contains a context file for each role. Accessibility checks are slow, so each page is checked once, with the admin's
 controls. To check every page for each role at three widths and save the screenshots, which takes several minutes:
 
-    SWARM_UI_SCREENSHOTS=/tmp/screenshots cargo test --test e2e ui::pages
-
-To regenerate the screenshots in the documentation:
-
-    SWARM_UI_DOC_IMAGES=$PWD/docs/images cargo xtask test ui::pages"""
+    SWARM_UI_SCREENSHOTS=/tmp/screenshots cargo test --test e2e ui::pages"""
 
 import os
 import re
@@ -18,17 +14,10 @@ from urllib.parse import urlencode, urljoin
 
 from playwright.sync_api import expect
 
+import browser
 from browser import DESKTOP, PHONE, XSS_PAYLOAD, check_layout, main, notify_harness
 
 SCREENSHOT_DIR = os.environ.get("SWARM_UI_SCREENSHOTS")
-DOC_IMAGE_DIR = os.environ.get("SWARM_UI_DOC_IMAGES")
-# File name, path and color scheme of the screenshots in the documentation.
-DOC_IMAGES = (
-    ("map-light", "/", "light"),
-    ("map-dark", "/", "dark"),
-    ("secrets", "/secrets", "light"),
-    ("service", "/service/shop_web", "light"),
-)
 LAYOUTS = ((PHONE, "dark"), ({"width": 820, "height": 1000}, "light"), ({"width": 1440, "height": 800}, "light"))
 # Value of the secrets, and of a standalone container's variable.
 CANARY = "hunter2"
@@ -38,14 +27,20 @@ CONTROLS = "main :is([data-post], [data-form], [data-action], #terminal button)"
 # Path, text that shows that the page has loaded, and the roles that are offered controls.
 ADMIN, OPERATORS = {"admin"}, {"admin", "operator"}
 PAGES = (
-    ("/", "shop_web", ()),
-    ("/stacks", "shop", None),
+    ("/", "shop.test/cart", ()),
+    ("/map", "shop_web", ()),
     ("/stack/shop", "shop_site", OPERATORS),
+    ("/stack/shop/logs", "Download", None),
+    ("/stack/shop/volumes", "shop_db", OPERATORS),
     ("/stack/shop/source", "revision", None),
     ("/stack/shop/history", "deploy", None),
     ("/stack/shop/git", "repository", None),
     ("/services", "busybox", ()),
-    ("/service/shop_web", "variable DB_PASSWORD", OPERATORS),
+    ("/service/shop_web", "shop_web.1", OPERATORS),
+    ("/service/shop_web/logs", "Download", ()),
+    ("/service/shop_web/metrics", "Memory", ()),
+    ("/service/shop_web/history", "current", ()),
+    ("/service/shop_web/inspect", "variable DB_PASSWORD", ()),
     ("/containers", "cache", ADMIN),
     ("/routes", "shop.test/cart", ()),
     ("/certificates", "shop.test", ADMIN),
@@ -65,6 +60,7 @@ PAGES = (
     ("/registry", "swarmctl registry create", ()),
     ("/nodes", "w2", ()),
     ("/clients", "viewer", ADMIN),
+    ("/users", "operator of shop", ADMIN),
     ("/notifications", "notification targets", ADMIN),
     ("/vulnerabilities", "swarmctl scan setup", ()),
     ("/trust", "every image may run", ()),
@@ -77,7 +73,7 @@ FORM_PAGES = (("/stacks/deploy", "Preview", None), ("/stacks/follow", "Repositor
 # Pages whose path contains an ID: name, page that links to it, link text, and the last two values of PAGES.
 LINKED_PAGES = (
     ("node", "/nodes", "m1", "Tasks", ADMIN),
-    ("task", "/service/shop_db", "shop_db.1", "Logs", OPERATORS),
+    ("task", "/service/shop_db", "shop_db.1", "Download", OPERATORS),
     ("container", "/containers", "cache", "bridge", ADMIN),
     ("image", "/images", "busybox", "Stored on", ()),
 )
@@ -90,10 +86,7 @@ def go(page, path):
 def log_in(page, address, file):
     page.context.clear_cookies()
     page.set_viewport_size(DESKTOP)
-    page.goto(address)
-    page.get_by_label("Client context file").set_input_files(file)
-    page.get_by_role("button", name="Log in").click()
-    expect(page.locator(".node").first).to_contain_text("m1")
+    browser.log_in(page, address, file)
 
 
 def linked_page(page, source, text):
@@ -110,7 +103,7 @@ def check_page(page, name, layouts):
 
 def visit_pages(page, role, linked_pages):
     """Checks the content, the controls and the accessibility of every page."""
-    pages = [(re.sub(r"\W+", "-", entry[0]).strip("-") or "map", *entry) for entry in PAGES + FORM_PAGES * (role != "viewer")]
+    pages = [(re.sub(r"\W+", "-", entry[0]).strip("-") or "start", *entry) for entry in PAGES + FORM_PAGES * (role != "viewer")]
     for index, (name, path, text, roles) in enumerate(pages + linked_pages):
         go(page, path)
         expect(page.locator("main")).to_contain_text(text)
@@ -124,15 +117,6 @@ def visit_pages(page, role, linked_pages):
     page.set_viewport_size(DESKTOP)
 
 
-def save_doc_images(page):
-    page.set_viewport_size({"width": 1200, "height": 780})
-    for name, path, scheme in DOC_IMAGES:
-        page.emulate_media(color_scheme=scheme)
-        go(page, path)
-        expect(page.locator(":is(.object-panel, #configuration):empty")).to_have_count(0)
-        page.screenshot(path=Path(DOC_IMAGE_DIR, f"{name}.png"))
-
-
 def check_denied(page, node_id):
     """Sends the requests of controls that are not offered to a viewer or to the operator of another stack."""
     cache = urlencode({"name": "cache", "node": node_id})
@@ -142,12 +126,17 @@ def check_denied(page, node_id):
         "/secrets/update": {"name": "api_token", "data": "00"},
         "/secrets/remove?name=api_token": {},
         "/configs/create": {"name": "other", "data": "00"},
+        "/backups/targets/create": {"name": "other", "url": "/mnt", "password": "other"},
+        "/backups/restore": {"volume": "scratch", "target": "nas"},
         "/backups/create": {"volume": "scratch"},
         f"/volumes/remove?name=scratch&node={node_id}": {},
         f"/containers/stop?{cache}": {},
         "/images/prune": {"node": node_id},
         "/certificates/renew?name=shop.test": {},
         "/clients/revoke?name=admin": {},
+        "/users/invite": {"name": "other", "role": "admin"},
+        "/users/reset": {"name": "admin"},
+        "/users/remove?name=admin": {},
         "/notifications/create": {"name": "other", "url": "http://localhost", "format": "0"},
     }
     status_js = """async ([path, body]) => (await fetch(path, {
@@ -233,6 +222,12 @@ def use_containers_and_clients(page, container_path, directory):
     download.value.save_as(Path(directory, "anna.dockercontext"))
     act(page, "Revoke client viewer", "Revoked")
 
+    go(page, "/users")
+    act(page, "Invite user", "Created an invitation", {"Name": "bob"})
+    assert "/login/invitation#" in page.get_by_label("Invitation link").input_value()
+    page.get_by_role("button", name="Done").click()
+    act(page, "Remove user bob", "Removed")
+
     notify_harness("partition-w2")
     go(page, "/images")
     expect(page.locator(".object-panel > .notice")).to_contain_text("w2: ")
@@ -243,7 +238,7 @@ def find_linked_pages(page, address, directory):
     """Logs in as admin. Returns the entries of LINKED_PAGES in the format of `visit_pages`, and their paths by name."""
     if SCREENSHOT_DIR:
         os.makedirs(SCREENSHOT_DIR, exist_ok=True)
-    log_in(page, address, Path(directory, "admin.dockercontext"))
+    log_in(page, address, Path(directory, "admin.link"))
     linked_pages = [(name, linked_page(page, source, link), *rest) for name, source, link, *rest in LINKED_PAGES]
     return linked_pages, {name: path for name, path, *_ in linked_pages}
 
@@ -251,15 +246,13 @@ def find_linked_pages(page, address, directory):
 def test_admin(page, address, directory):
     linked_pages, paths = find_linked_pages(page, address, directory)
     visit_pages(page, "admin", linked_pages)
-    if DOC_IMAGE_DIR:
-        save_doc_images(page)
     use_containers_and_clients(page, paths["container"], directory)
 
 
 def test_restricted_roles(page, address, directory):
     linked_pages, paths = find_linked_pages(page, address, directory)
     for role in ("viewer", "operator"):
-        log_in(page, address, Path(directory, f"{role}.dockercontext"))
+        log_in(page, address, Path(directory, f"{role}.link"))
         visit_pages(page, role, linked_pages)
         check_denied(page, paths["node"].split("/")[-1])
     use_files_and_networks(page)

@@ -8,7 +8,7 @@ use tempfile::TempDir;
 use super::run_script;
 
 /// Runs a scenario of `pages.py` on a new cluster. Returns the cluster and the directory with the
-/// context files.
+/// invitation links.
 fn run_scenario(scenario: &str) -> (Cluster, TempDir) {
     isolate_network();
     let cluster = Cluster::with_flags(1, 2, "--ui-addr 0.0.0.0:8443 --docker-api-tcp 0.0.0.0:2376");

@@ -6,23 +6,19 @@ from pathlib import Path
 
 from playwright.sync_api import expect
 
-from browser import DESKTOP, PHONE, check_layout, log_in, main, notify_harness
-
-
-def click(page, *names):
-    for name in names:
-        page.get_by_role("link", name=name, exact=True).or_(page.get_by_role("button", name=name, exact=True)).first.click()
+from browser import DESKTOP, PHONE, XSS_PAYLOAD, check_accessibility, check_layout, click, log_in, main, notify_harness
 
 
 def create(page, directory):
     """Deploys uploaded files, which include a secret and need a variable."""
-    click(page, "Stacks", "Deploy a stack")
+    click(page, "Deploy a stack")
     expect(page.get_by_label("Stack name").locator("option")).to_have_text(["shop"])
     page.locator("#upload").set_input_files([Path(directory, name) for name in ("compose.yaml", "db.yaml", "password")])
     page.get_by_label("Use of the file").nth(1).select_option("referenced")
     expect(page.get_by_label("Contents of password")).to_have_value("hunter2")
     click(page, "Preview changes")
     expect(page.get_by_role("alert")).to_contain_text("compose.yaml, line 5: variable GREETING is not set")
+    expect(page.locator(".highlight [data-error]")).to_contain_text("GREETING=${GREETING}")
     page.get_by_label("Variables").fill("GREETING=hello")
     click(page, "Preview changes", "Deploy")
     expect(page.locator(".stack-status")).to_contain_text("revision 1")
@@ -60,6 +56,45 @@ def roll_back(page):
     expect(page.locator("#toast")).to_contain_text("Rolled back shop to revision 1")
 
 
+def change_variable(page):
+    """Replaces the value that `create` has stored. The page does not contain that value."""
+    click(page, "Variables")
+    field = page.get_by_label("New value of GREETING")
+    expect(field).to_have_value("")
+    assert "hello" not in page.content()
+    check_accessibility(page)
+    field.fill(XSS_PAYLOAD)
+    click(page, "Preview changes")
+    expect(page.locator(".object-change ins")).to_contain_text(XSS_PAYLOAD)
+    click(page, "Deploy")
+    expect(page.locator("#toast")).to_contain_text("Deployed revision 4")
+
+
+def change_settings(page, address):
+    """Edits the stored file with the form of a service, without entering the variable again."""
+    page.goto(f"{address}service/shop_web/settings")
+    expect(page.get_by_label("Value of GREETING")).to_have_value("${GREETING}")
+    check_accessibility(page)
+    page.get_by_label("Memory limit").fill("lots")
+    click(page, "Preview changes")
+    expect(page.get_by_role("alert")).to_contain_text("limits.memory")
+    page.get_by_label("Memory limit").fill("64M")
+    click(page, "Add a variable")
+    page.keyboard.type(f"NOTE\t{XSS_PAYLOAD}")
+    click(page, "Preview changes")
+    expect(page.locator(".diff ins")).to_contain_text([f"NOTE={XSS_PAYLOAD}", "memory: 64M"])
+    expect(page.locator(".object-change b")).to_have_text(["shop_web"])
+    click(page, "Deploy")
+    expect(page.locator("#toast")).to_contain_text("Deployed revision 5")
+
+
+def check_other_stack(page, address):
+    """The operator of shop can neither change nor read the variables of blog."""
+    for path in ("stacks/variables", "stacks/preview"):
+        text, ok = page.evaluate("(path) => postForm(path, {form: 'variables', stack: 'blog'})", address + path)
+        assert not ok and "may not change stack blog" in text, text
+
+
 def follow(page, url):
     """Follows a repository whose first commit is invalid."""
     status = page.locator(".stack-status")
@@ -86,7 +121,7 @@ def fail_release(page):
     notify_harness("crash-commit")
     expect(page.locator(".stack-status")).to_contain_text("git: failed")
     expect(page.locator(".stack-status")).to_contain_text("deployment failed")
-    click(page, "Map")
+    click(page, "Applications")
     expect(page.locator("#deployments")).to_contain_text("failed")
     expect(page.locator("#needs-attention")).to_contain_text("non-zero exit (3)")
     check_layout(page, PHONE, "dark")
@@ -99,16 +134,22 @@ def fail_release(page):
 
 
 def test_stacks(page, address, directory, url):
-    log_in(page, address, Path(directory, "operator.dockercontext"))
+    log_in(page, address, Path(directory, "operator.link"))
     create(page, directory)
     edit(page)
     roll_back(page)
+    change_variable(page)
+    change_settings(page, address)
+    check_other_stack(page, address)
     follow(page, url)
     fail_release(page)
+    page.goto(f"{address}service/shop_web/settings")
+    expect(page.locator("main")).to_contain_text("defined in a Git repository")
+    page.go_back()
     assert page.goto(f"{address}stack/blog/edit").status == 403
     page.go_back()
     click(page, "Remove…", "Remove")
-    expect(page.locator("main")).to_contain_text("No stacks yet")
+    expect(page.locator("main")).to_contain_text("No applications yet")
 
 
 main({"stacks": test_stacks})

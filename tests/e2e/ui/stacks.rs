@@ -19,7 +19,7 @@ services:
 secrets: {password: {file: password}}
 YAML
 echo 'services: {db: {image: busybox, deploy: {replicas: 0}}}' > db.yaml
-swarmctl client create --role operator --stack shop operator
+swarmctl user invite --role operator --stack shop operator > operator.link
 "#;
 
 #[test]

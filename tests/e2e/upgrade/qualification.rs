@@ -5,6 +5,7 @@ use std::time::Duration;
 use support::{eventually, eventually_within, under_route_load};
 
 use super::{Fixture, assert_fails};
+use crate::fast_path::wait_for_fast_path;
 
 /// The helpers that hand over to their new version while they serve traffic.
 const HELPERS: [&str; 2] = ["swarmd-dns", "swarmd-proxy"];
@@ -52,6 +53,15 @@ fn upgrade_rollback_upgrade_and_finalize_lose_no_request() {
         if load.total() > 0 && load.failed.is_empty() { Ok(()) } else { Err(load.to_string()) }
     });
 
+    // Neither m2 nor w1 is behind NAT.
+    cluster.shell("m1", "swarmctl cluster update --inline-encryption").ok();
+    cluster.shell("m1", "swarmctl network create backend").ok();
+    cluster.create_web("api", "--network backend --mode global");
+    cluster.wait_running("m1", "api", fixture.nodes.len());
+    let [client, server] = ["m2", "w1"].map(|node| cluster.wait_container("api", node));
+    let assert_fast_path = || wait_for_fast_path(cluster, "backend", &client, &server);
+    assert_fast_path();
+
     for name in HELPERS {
         releases.replace_helper(name);
     }
@@ -59,6 +69,7 @@ fn upgrade_rollback_upgrade_and_finalize_lose_no_request() {
     let scenario = || {
         fixture.upgrade(&release).ok();
         fixture.assert_versions(&releases.new_version);
+        assert_fast_path();
         for name in HELPERS {
             eventually("the new helper runs", || {
                 if releases.is_new_helper_running(name) { Ok(()) } else { Err(name.to_owned()) }
@@ -67,6 +78,7 @@ fn upgrade_rollback_upgrade_and_finalize_lose_no_request() {
 
         fixture.run(&["rollback"]).ok();
         fixture.assert_versions(&releases.old_version);
+        assert_fast_path();
 
         fixture.upgrade(&release).ok();
         fixture.run(&["finalize"]).ok();
@@ -191,4 +203,50 @@ fn ten_nodes_upgrade_without_disruption() {
         fixture.upgrade(&release).ok();
     });
     fixture.assert_versions(&fixture.releases.new_version);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn restart_of_a_minute_stops_no_task() {
+    let fixture = Fixture::new(1, 1, &[]).with_singletons(&["m1", "w1"]);
+    let holds = tempfile::TempDir::new_in("/var/tmp").unwrap();
+    for node in &fixture.nodes {
+        std::fs::write(holds.path().join(node), "").unwrap();
+    }
+    let release = fixture.releases.slow(holds.path());
+    let containers = fixture.cluster.container_pids();
+
+    fixture.run(&["--detach", release.to_str().unwrap()]).ok();
+    for node in ["m1", "w1"] {
+        eventually_within(UPGRADE_TIMEOUT, &format!("the daemon of {node} has stopped"), || {
+            let format = "{{.Server.Version}}";
+            let version = fixture.cluster.ctl(node, &["version", "--format", format]).stdout;
+            if version.contains("+swarmd-") { Err(version) } else { Ok(()) }
+        });
+        std::thread::sleep(Duration::from_secs(60));
+        std::fs::remove_file(holds.path().join(node)).unwrap();
+    }
+
+    fixture.wait_for_status("m1", &["Upgrade from", "completed"]);
+    assert_eq!(fixture.cluster.container_pids(), containers);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn manager_with_autolock_is_unlocked_only_during_an_upgrade() {
+    let fixture = Fixture::new(1, 1, &[]);
+    let Fixture { cluster, releases, .. } = &fixture;
+    cluster.ctl("m1", &["cluster", "update", "--autolock"]).ok();
+
+    fixture.without_disruption(|| {
+        assert_fails(fixture.upgrade(&releases.crashing()), "m1: the daemon exited");
+        fixture.upgrade(&releases.working()).ok();
+        fixture.assert_versions(&releases.new_version);
+        fixture.run(&["rollback"]).ok();
+        fixture.assert_versions(&releases.old_version);
+    });
+
+    cluster.lab().stop("m1").unwrap();
+    cluster.lab().start("m1").unwrap();
+    assert_fails(cluster.ctl("m1", &["node", "ls"]), "needs to be unlocked");
 }

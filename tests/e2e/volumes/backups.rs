@@ -84,12 +84,12 @@ fn restores_a_point_in_time(fixture: &Fixture) {
     let cluster = &fixture.cluster;
     create_stateful(cluster, "db", "m1", "");
     exec(cluster, "db", "echo first > /data/file");
-    fixture.ctl("volume backup db --target disk");
+    fixture.ctl("volume backup create db --target disk");
     let between = Outcome::run(Command::new("date").arg("+%s.%N")).ok();
     wait_on(cluster, "db", "m1");
     exec(cluster, "db", "echo second > /data/file");
-    fixture.ctl("volume backup db --target disk");
-    assert_eq!(fixture.ctl("volume backups -q db").lines().count(), 2);
+    fixture.ctl("volume backup create db --target disk");
+    assert_eq!(fixture.ctl("volume backup ls -q db").lines().count(), 2);
 
     fixture.ctl("volume restore db --to latest");
     let restored = std::fs::read_to_string(data_dir(cluster, "m1", "latest").join("file"));
@@ -106,19 +106,19 @@ fn dump_keeps_the_task_running(fixture: &Fixture) {
         volume-label=swarm.backup.before=hostname > /data/dump";
     create_stateful(cluster, "dumped", "m1", policy);
     let container = exec(cluster, "dumped", "hostname");
-    assert!(fixture.ctl("volume backup dumped").contains("dump"));
+    assert!(fixture.ctl("volume backup create dumped").contains("dump"));
     assert_eq!(exec(cluster, "dumped", "hostname; cat /data/dump"), [&*container; 2].join("\n"));
 
     assert_fails(
         cluster,
-        "volume backup dumped --before 'echo no database; exit 3'",
+        "volume backup create dumped --before 'echo no database; exit 3'",
         "no database",
     );
     let problems = wait_output(cluster, "doctor", "no database");
     assert!(problems.contains("none of its dumps has been loaded"), "{problems}");
-    fixture.ctl("volume backup dumped");
+    fixture.ctl("volume backup create dumped");
     support::eventually("the first backup is deleted", || {
-        let ids = fixture.ctl("volume backups -q dumped");
+        let ids = fixture.ctl("volume backup ls -q dumped");
         if ids.lines().count() == 1 { Ok(()) } else { Err(ids) }
     });
 }
@@ -136,7 +136,7 @@ fn dump_is_loaded_and_checked(fixture: &Fixture) {
     wait_on(cluster, "app_db", "m1");
 
     let container = exec(cluster, "app_db", "echo loaded > /data/name; hostname");
-    fixture.ctl("volume backup app_data");
+    fixture.ctl("volume backup create app_data");
     let last_backup = || fixture.ctl("volume ls -f name=app_data --format {{.LastBackup}}");
     assert!(last_backup().ends_with("(dump not verified)"));
     let checks = fixture.ctl("volume verify app_data");
@@ -144,7 +144,7 @@ fn dump_is_loaded_and_checked(fixture: &Fixture) {
     assert!(checks.contains("its dump was loaded; the service became healthy"), "{checks}");
 
     // A restore loads the dump too.
-    fixture.ctl("volume backup app_data");
+    fixture.ctl("volume backup create app_data");
     assert_fails(cluster, "volume restore app_data < /dev/null", "--yes");
     fixture.ctl("volume restore --yes app_data");
     assert!(last_backup().ends_with("ago"));
@@ -152,10 +152,10 @@ fn dump_is_loaded_and_checked(fixture: &Fixture) {
 
     // The service would be unhealthy after a restore of this backup.
     exec(cluster, "app_db", "echo bad > /data/name");
-    fixture.ctl("volume backup app_data");
+    fixture.ctl("volume backup create app_data");
     assert_fails(cluster, "volume verify app_data", "health");
     assert!(last_backup().ends_with("(dump not verified)"));
-    let ids = fixture.ctl("volume backups -q app_data");
+    let ids = fixture.ctl("volume backup ls -q app_data");
     assert_eq!(ids.lines().count(), 2, "retention should keep the verified backup");
 }
 
@@ -165,26 +165,30 @@ fn incomplete_backups_displace_nothing(fixture: &Fixture) {
         volume-label=swarm.backup.before=date > /data/dump";
     create_stateful(cluster, "full", "m1", policy);
     exec(cluster, "full", "head -c 100000 /dev/urandom > /data/file");
-    fixture.ctl("volume backup full");
-    let good = fixture.ctl("volume backups -q full");
+    fixture.ctl("volume backup create full");
+    let good = fixture.ctl("volume backup ls -q full");
 
-    assert_fails(cluster, "volume backup full --before 'missing_dump | gzip'", "missing_dump");
+    assert_fails(
+        cluster,
+        "volume backup create full --before 'missing_dump | gzip'",
+        "missing_dump",
+    );
     exec(cluster, "full", "rm /data/file");
-    let warning = fixture.ctl("volume backup full 2>&1");
+    let warning = fixture.ctl("volume backup create full 2>&1");
     assert!(warning.contains("shrank from 100kB"), "{warning}");
     wait_output(cluster, "doctor", "--accept-shrink");
-    assert!(fixture.ctl("volume backups -q full").contains(&good));
+    assert!(fixture.ctl("volume backup ls -q full").contains(&good));
 
     // An unmounted share looks like a target without the repository.
     std::fs::rename(fixture.path("target/volumes/full"), fixture.path("moved")).unwrap();
-    assert_fails(cluster, "volume backup full", "--new-repository");
+    assert_fails(cluster, "volume backup create full", "--new-repository");
 }
 
 fn failures_leave_the_volume_intact(fixture: &Fixture) {
     let cluster = &fixture.cluster;
     create_stateful(cluster, "safe", "m1", "");
     exec(cluster, "safe", "head -c 500000 /dev/urandom > /data/file");
-    fixture.ctl("volume backup safe --target disk");
+    fixture.ctl("volume backup create safe --target disk");
     wait_on(cluster, "safe", "m1");
     let before = exec(cluster, "safe", "echo newer > /data/file; hostname");
 
@@ -192,13 +196,17 @@ fn failures_leave_the_volume_intact(fixture: &Fixture) {
     assert_fails(cluster, &format!("backup-target create new {target}"), "--password-file");
     fixture.create_target("--skip-check wrong", &target, "incorrect").ok();
     assert_fails(cluster, "volume restore --yes safe --target wrong", "password");
-    assert_fails(cluster, "volume backup safe --target wrong", "password");
+    assert_fails(cluster, "volume backup create safe --target wrong", "password");
     let error = fixture.create_target("gone", &fixture.path("unmounted"), "correct").failure();
     assert!(error.contains("No such file"), "{error}");
     fixture.create_target("--skip-check gone", &fixture.path("unmounted"), "correct").ok();
-    assert_fails(cluster, "volume backup safe --target gone", "unmounted");
+    assert_fails(cluster, "volume backup create safe --target gone", "unmounted");
     fixture.ctl(&format!("backup-target create --skip-check share {target}"));
-    assert_fails(cluster, "volume backup safe --target share", "not on a network filesystem");
+    assert_fails(
+        cluster,
+        "volume backup create safe --target share",
+        "not on a network filesystem",
+    );
     fixture.ctl("volume verify safe --target disk");
     super::run_in(Path::new(&fixture.path("target/volumes/safe/data")), CORRUPT_LARGE_PACKS);
     assert_fails(cluster, "volume verify safe --target disk", "damaged");
@@ -214,8 +222,8 @@ fn failures_leave_the_volume_intact(fixture: &Fixture) {
     );
     cluster.shell("m1", &repair).ok();
     let snapshots = fixture.path("target/volumes/safe/snapshots");
-    let first = fixture.ctl("volume backups -q --target disk safe");
-    fixture.ctl("volume backup safe --target disk");
+    let first = fixture.ctl("volume backup ls -q --target disk safe");
+    fixture.ctl("volume backup create safe --target disk");
     fixture.ctl("volume verify safe --target disk");
 
     // The target loses its latest backup.
@@ -229,36 +237,36 @@ fn retention_reports_a_damaged_backup(fixture: &Fixture) {
     let cluster = &fixture.cluster;
     let policy = ",volume-label=swarm.backup.target=disk,volume-label=swarm.backup.keep=2";
     create_stateful(cluster, "rotten", "m1", policy);
-    fixture.ctl("volume backup rotten");
-    let intact = fixture.ctl("volume backups -q rotten");
+    fixture.ctl("volume backup create rotten");
+    let intact = fixture.ctl("volume backup ls -q rotten");
     exec(cluster, "rotten", "head -c 500000 /dev/urandom > /data/file");
-    fixture.ctl("volume backup rotten");
+    fixture.ctl("volume backup create rotten");
 
     // A verification starts only after the deletion of old backups has ended.
     fixture.ctl("volume verify rotten");
     let packs = fixture.path("target/volumes/rotten/data");
     super::run_in(Path::new(&packs), "find . -type f -size +100k -delete");
-    fixture.ctl("volume backup --detach rotten");
+    fixture.ctl("volume backup create --detach rotten");
     wait_output(cluster, "doctor", "volume rotten: the last backup failed");
-    assert!(fixture.ctl("volume backups -q rotten").contains(&intact));
+    assert!(fixture.ctl("volume backup ls -q rotten").contains(&intact));
 }
 
 fn empty_volume_is_not_taken_for_the_latest_data(fixture: &Fixture) {
     let cluster = &fixture.cluster;
     create_stateful(cluster, "renewed", "m1", "");
     exec(cluster, "renewed", "echo old > /data/file");
-    fixture.ctl("volume backup renewed --target disk");
-    let old = fixture.ctl("volume backups -q renewed");
+    fixture.ctl("volume backup create renewed --target disk");
+    let old = fixture.ctl("volume backup ls -q renewed");
 
     // The new data has the same size, so the backup does not count as shrunk.
     fixture.ctl("volume abandon --yes --force renewed");
     wait_output(cluster, "exec renewed sh -c 'test ! -e /data/file && echo is-empty'", "is-empty");
     exec(cluster, "renewed", "echo new > /data/file");
-    fixture.ctl("volume backup renewed");
+    fixture.ctl("volume backup create renewed");
 
     assert_fails(cluster, "volume restore --yes renewed", &format!("use '--backup {old}'"));
     fixture.ctl(&format!("volume restore --yes --backup {old} renewed"));
-    fixture.ctl("volume backup renewed");
+    fixture.ctl("volume backup create renewed");
     fixture.ctl("volume restore --yes renewed");
     assert_eq!(exec(cluster, "renewed", "cat /data/file"), "old");
 }
@@ -272,7 +280,7 @@ fn reflink_backup_keeps_the_task_running() {
     mount_volume_dir(cluster, "m1", &format!("-o loop {image}"));
     create_stateful(cluster, "db", "m1", "");
     let container = exec(cluster, "db", "echo data > /data/file; hostname");
-    assert!(fixture.ctl("volume backup db").contains("freeze"));
+    assert!(fixture.ctl("volume backup create db").contains("freeze"));
     assert_eq!(exec(cluster, "db", "hostname"), container);
     fixture.ctl("volume restore db --to copy");
     let file = data_dir(cluster, "m1", "copy").join("file");
@@ -289,7 +297,7 @@ fn scheduled_backup_runs_when_due() {
     let cluster = &fixture.cluster;
     cluster.shell("m1", &format!("echo '{file}' | swarmctl stack deploy -q -c - shop")).ok();
     support::eventually_within(std::time::Duration::from_secs(150), "a backup exists", || {
-        let backups = fixture.ctl("volume backups shop_data");
+        let backups = fixture.ctl("volume backup ls shop_data");
         if backups.contains("dump") { Ok(()) } else { Err(backups) }
     });
 }
@@ -317,13 +325,13 @@ fn cluster_and_volumes_are_recovered_from_s3() {
     let error = fixture.create_target("offline", &s3.url("other"), "correct").failure();
     assert!(error.contains("unreachable"), "{error}");
     fixture.create_target("--skip-check offline", &s3.url("other"), "correct").ok();
-    assert_fails(&fixture.cluster, "volume backup db --target offline", "unreachable");
+    assert_fails(&fixture.cluster, "volume backup create db --target offline", "unreachable");
 
     s3.connect(&fixture.cluster);
     fixture.create_target("--cluster-snapshots s3", &s3.url("cluster"), "correct").ok();
     deploy_shop(&fixture);
-    fixture.ctl("volume backup shop_data");
-    fixture.ctl("volume backup db --target s3");
+    fixture.ctl("volume backup create shop_data");
+    fixture.ctl("volume backup create db --target s3");
     fixture.ctl("cluster snapshot save --target s3");
 
     let contents = fixture.ctl("backup-target ls --format {{.Type}}:{{.Name}} s3");
@@ -360,7 +368,7 @@ fn cluster_and_volumes_are_recovered_from_s3() {
     assert_eq!(describe(&data_dir(&cluster, "m1", "db")), expected);
     assert_eq!(exec(&cluster, "shop_db", "cat /run/secrets/token"), "s3cret");
     assert_eq!(exec(&cluster, "shop_db", "cat /data/rows"), "s3cret\nrow");
-    let backups = cluster.shell("m1", "swarmctl volume backups --target s3 db 2>&1").ok();
+    let backups = cluster.shell("m1", "swarmctl volume backup ls --target s3 db 2>&1").ok();
     assert!(backups.contains("other cluster") && backups.contains("never expire"), "{backups}");
 }
 

@@ -81,6 +81,6 @@ fn full_destination_is_detected_before_the_task_stops() {
 
     let mount = "--mount-add src=big,dst=/data,volume-label=swarm.standby.every=1m";
     cluster.shell("m1", &format!("swarmctl service update -d {mount} big")).ok();
-    wait_output(&cluster, "volume ls", "is incomplete (the last pass failed: insufficient disk");
+    wait_output(&cluster, "volume ls", "is incomplete (the last refresh failed: insufficient disk");
     assert_eq!(exec(&cluster, "big", "hostname"), container);
 }

@@ -8,7 +8,7 @@ use super::{assert_fails, create_stateful, exec, wait_on, wait_output};
 #[ignore = "needs root"]
 fn task_waits_for_its_volume_until_it_is_abandoned() {
     let cluster = Cluster::with_busybox(1, 1);
-    cluster.ctl("m1", &["update", "--dispatcher-heartbeat", "1s"]).ok();
+    cluster.ctl("m1", &["cluster", "update", "--dispatcher-heartbeat", "1s"]).ok();
     create_stateful(&cluster, "db", "w1", "");
     create_stateful(&cluster, "kept", "w1", "");
     create_stateful(&cluster, "cache", "w1", ",volume-label=swarm.on-node-loss=recreate");
@@ -20,7 +20,7 @@ fn task_waits_for_its_volume_until_it_is_abandoned() {
     cluster.lab().disconnect("w1").expect("failed to partition node");
     wait_on(&cluster, "cache", "m1");
     let reason = "volume db is on node w1, which is down";
-    for command in ["service ps --no-trunc db", "explain db", "doctor"] {
+    for command in ["service ps --no-trunc db", "doctor db", "doctor"] {
         wait_output(&cluster, command, reason);
     }
     assert_eq!(cluster.task_hosts("m1", "db"), ["w1"], "only the unreachable task should remain");
@@ -146,12 +146,12 @@ fn pruned_volume_can_be_promoted(cluster: &Cluster) {
     cluster.ctl("m1", &["service", "rm", "pruned"]).ok();
     let row = support::eventually("the volume is pruned", || {
         cluster.ctl("w1", &["volume", "prune", "-af"]).ok();
-        let copies = cluster.ctl("m1", &["volume", "copies", "pruned"]).ok();
+        let copies = cluster.ctl("m1", &["volume", "copy", "ls", "pruned"]).ok();
         copies.lines().find(|row| row.contains("removed")).map(str::to_owned).ok_or(copies.clone())
     });
 
     let copy = row.split_whitespace().next().unwrap();
-    cluster.ctl("m1", &["volume", "promote", "--yes", "pruned", copy]).ok();
+    cluster.ctl("m1", &["volume", "copy", "promote", "--yes", "pruned", copy]).ok();
     cluster.create_idle("pruned", "--mount src=pruned,dst=/data");
     wait_on(cluster, "pruned", "w1");
     assert_eq!(exec(cluster, "pruned", "ls /data"), "file");

@@ -1,7 +1,7 @@
 //! Planned events lose no acknowledged row of PostgreSQL, with or without automatic failover.
 //!
-//! Both databases run on the same host, m2 or m3, and their client on m1. Regular standby passes are
-//! an hour apart, so a failover without a last pass would certainly lose rows.
+//! Both databases run on the same host, m2 or m3, and their client on m1. Regular standby refreshes
+//! are an hour apart, so a failover without a last refresh would certainly lose rows.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -66,7 +66,7 @@ fn back_up(fixture: &Fixture, _host: &str) {
     fixture.ctl(&format!("backup-target create --local disk {}", target.display()));
 
     for database in DATABASES {
-        fixture.ctl(&format!("volume backup {database} --target disk"));
+        fixture.ctl(&format!("volume backup create {database} --target disk"));
     }
 }
 
@@ -98,7 +98,8 @@ fn drain(fixture: &Fixture, host: &str) {
     fixture.ctl(&format!("node update --availability active {host}"));
 }
 
-/// The last pass lets the database with automatic failover run on its standby node in the meantime.
+/// The last refresh lets the database with automatic failover run on its standby node in the
+/// meantime.
 fn reboot(fixture: &Fixture, host: &str) {
     Outcome::run(&mut shutdown_command(&fixture.cluster, host)).ok();
     fixture.cluster.lab_command("fault", &["power-off", host]).ok();
@@ -114,12 +115,22 @@ fn upgrade_slowly(fixture: &Fixture, host: &str) {
     let release = fixture.releases.slow(fixture.shared.path());
     fixture.ctl(&format!("cluster upgrade --detach {}", release.display()));
 
-    fixture.expect_wait(host, "is being upgraded");
+    fixture.wait_for_output("node ls", |nodes| {
+        nodes
+            .lines()
+            .any(|line| line.contains(&format!(" {host} ")) && line.contains("Unreachable"))
+    });
+
+    // These rows take at least 18 seconds, which is longer than a regular lease.
+    let expected = fixture.acknowledged("auto").len() + 60;
+    eventually_within(TIMEOUT, "the database works without its daemon", || {
+        let count = fixture.acknowledged("auto").len();
+        if count >= expected { Ok(()) } else { Err(format!("{count} of {expected} rows")) }
+    });
     fs::remove_file(hold).unwrap();
 
-    // The singletons have lost their leases, so the node returns to the old version.
-    fixture.wait_for_output("cluster upgrade status", |status| status.contains(": failed"));
-    wait_output(&fixture.cluster, "cluster upgrade status", "took so long to restart");
+    // A singleton that has lost its lease would fail the upgrade.
+    fixture.wait_for_output("cluster upgrade status", |status| status.contains(": completed"));
 }
 
 struct Fixture {

@@ -106,7 +106,7 @@ fn documented_recipes_restore_a_consistent_database() {
 }
 
 /// Returns the YAML block below the heading `name` in the guide. It has keys of `x-backup`.
-fn read_recipe(name: &str) -> String {
+pub fn read_recipe(name: &str) -> String {
     let guide = std::fs::read_to_string(workspace().join("docs/how-to/backups.md")).unwrap();
     let (_, section) = guide.split_once(&format!("\n### {name}\n")).unwrap();
     let (_, block) = section.split_once("```yaml\n").unwrap();
@@ -151,7 +151,7 @@ fn back_up_and_restore(cluster: &Cluster, stack: &str, database: &Database) {
     wait_for_records(0);
     exec(cluster, &service, "touch /tmp/write");
     let before = wait_for_records(MIN_RECORDS);
-    let output = cluster.ctl("m1", &["volume", "backup", &volume]).ok();
+    let output = cluster.ctl("m1", &["volume", "backup", "create", &volume]).ok();
     assert!(output.contains("dump"), "{output}");
     let after = wait_for_records(before);
 

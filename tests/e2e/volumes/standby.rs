@@ -1,4 +1,4 @@
-//! Standby passes and `volume failover`.
+//! Standby refreshes and `volume failover`.
 
 mod qualification;
 
@@ -45,7 +45,7 @@ fn fails_over_only_to_an_intact_copy() {
     exec(&cluster, "db", "echo new > /data/marker");
     let expected = describe(&source);
     set_interval(&cluster, "1s");
-    eventually("two passes have run", || {
+    eventually("two refreshes have run", || {
         let markers = cluster.run_on_host("m1", &format!("cat {copies}/marker")).stdout;
         if markers.matches("new").count() == 2 { Ok(()) } else { Err(markers) }
     });
@@ -70,7 +70,7 @@ fn set_interval(cluster: &Cluster, interval: &str) {
 /// Returns a field of the volume's copy with this status.
 fn copy_field(cluster: &Cluster, volume: &str, status: &str, field: &str) -> Option<String> {
     let format = format!("{{{{.Status}}}} {{{{.{field}}}}}");
-    let rows = cluster.ctl("m1", &["volume", "copies", "--format", &format, volume]).ok();
+    let rows = cluster.ctl("m1", &["volume", "copy", "ls", "--format", &format, volume]).ok();
     rows.lines().find_map(|row| Some(row.strip_prefix(status)?.trim().to_owned()))
 }
 
@@ -78,7 +78,7 @@ fn copy_field(cluster: &Cluster, volume: &str, status: &str, field: &str) -> Opt
 fn discard_kept_copy(cluster: &Cluster, volume: &str, node: &str) {
     assert_eq!(copy_field(cluster, volume, "kept", "Node").as_deref(), Some(node));
     let id = copy_field(cluster, volume, "kept", "ID").unwrap();
-    cluster.ctl("m1", &["volume", "discard", "-y", volume, &id]).ok();
+    cluster.ctl("m1", &["volume", "copy", "rm", "-y", volume, &id]).ok();
 
     let dir = cluster.state_dir(node).join("volumes/.copies");
     let list = format!("grep -l '\"name\":\"{volume}\"' {}/*.retired/volume.json", dir.display());

@@ -33,7 +33,7 @@ check "exec works" prints hello swarmctl exec site cat /pages/index.html
 # The volume helper has a separate seccomp filter.
 mkdir /tmp/backups
 require "a backup target is created" swarmctl backup-target create --local local /tmp/backups
-check "a volume is backed up" swarmctl volume backup --target local pages
+check "a volume is backed up" swarmctl volume backup create --target local pages
 
 check "the service is removed" swarmctl service rm site
 check "no cgroup remains" within 120 has_no_child_cgroups $CGROUPS/swarmd/docker

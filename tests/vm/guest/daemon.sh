@@ -33,7 +33,7 @@ stop_daemon() {
 # Kills the daemon that an aborted suite left running.
 reset_daemon() {
     [ -e $DAEMON_PID ] || return 0
-    swarmctl leave --force >/dev/null 2>&1
+    swarmctl cluster leave --force >/dev/null 2>&1
     kill -KILL "$(cat $DAEMON_PID)" 2>/dev/null
     rm $DAEMON_PID
 }
@@ -47,7 +47,7 @@ init_cluster() {
 }
 
 leave_cluster() {
-    check "the node leaves the cluster" swarmctl leave --force
+    check "the node leaves the cluster" swarmctl cluster leave --force
     stop_daemon TERM
 }
 

@@ -13,7 +13,7 @@ root=$out/root
 umask 022
 
 packages=systemd-sysv,udev,dbus,kmod,sudo,openssh-server,iproute2,procps,busybox,libseccomp2
-packages=$packages,apparmor,ufw,nftables,nfs-kernel-server
+packages=$packages,apparmor,ufw,nftables,ethtool,nfs-kernel-server
 # The mount namespace keeps the mounts of an interrupted build out of this machine's mount table.
 unshare --mount mmdebstrap --mode=root --variant=apt --include="$packages" \
     --dpkgopt='path-exclude=/usr/share/doc/*' --dpkgopt='path-exclude=/usr/share/locale/*' \

@@ -18,7 +18,7 @@ pub fn build(bin_dir: &Path, output: &Path) -> Result<()> {
 
     let swarmctl = bin_dir.join("swarmctl");
     let new_bin_dir = release::collect(Architecture::host()?, bin_dir, &swarmctl, output)?;
-    next_version::stamp(&new_bin_dir)?;
+    next_version::stamp(&new_bin_dir, &next_version::number(0)?)?;
     build_release(&next_version::number(0)?, &new_bin_dir, &keys, &output.join("new"))
 }
 

@@ -3,6 +3,8 @@
 mod databases;
 mod testbed;
 
+use std::time::Duration;
+
 use anyhow::{Context, Result};
 use serde_json::Value;
 
@@ -17,6 +19,8 @@ use crate::process;
 
 /// Time after which a client is stopped, because one that has lost its server may wait forever.
 const CLIENT_TIMEOUT: &str = "60";
+/// Time from the first packet until the fast path is in use, with a margin.
+const FAST_PATH_DELAY: Duration = Duration::from_millis(500);
 
 /// A server and its load generator.
 trait Database {
@@ -37,10 +41,15 @@ struct Workload {
     reconnects: bool,
     /// Number of requests of all clients.
     requests: usize,
+    /// Size of the value in each response, if it is not negligible.
+    kilobytes: Option<usize>,
 }
 
 impl Workload {
     fn name(self) -> String {
+        if let Some(size) = self.kilobytes {
+            return format!("{size} kB values");
+        }
         match self.clients {
             _ if self.reconnects => "a connection per request".to_owned(),
             1 => "1 client".to_owned(),
@@ -81,7 +90,7 @@ pub fn measure(system: &mut dyn System, settings: &Settings, report: &mut Report
     Ok(())
 }
 
-/// Measures `wireguard-go` as the floor of the default network, and a bare link for the plain one.
+/// Measures `wireguard-go` as the floor of encrypted networks, and a bare link for the plain one.
 pub fn floor(settings: &Settings, report: &mut Report) -> Result<()> {
     let links = Links::create(settings)?;
     for network in Network::ALL {
@@ -131,8 +140,10 @@ fn run_workloads<D: Database>(
 ) -> Result<Vec<(Workload, Sample)>> {
     // `redis-benchmark` can hang if its first connection is refused.
     route.wait_for_server()?;
-    let warm_up = Workload { clients: 1, reconnects: false, requests: 200 };
+    let warm_up = Workload { clients: 1, reconnects: false, requests: 200, kilobytes: None };
     D::load(route, warm_up, settings)?;
+    // The first packets request the probe that turns on the fast path.
+    std::thread::sleep(FAST_PATH_DELAY);
 
     let mut samples = Vec::new();
     for &workload in D::WORKLOADS {
@@ -159,7 +170,11 @@ fn measure_stream(system: &str, testbed: &Testbed, settings: &Settings) -> Resul
         rate.with_context(|| format!("iperf3 failed: {text}"))
     })?;
 
-    let kind = if network == Network::Default { "encrypted" } else { "plain" };
+    let kind = match network {
+        Network::Default => "encrypted",
+        Network::Plain => "plain",
+        Network::Inline => "inline encryption",
+    };
     let label = format!("overlay TCP stream, {kind}");
     Ok(Metric::for_system(system, &label, "Gbit/s", vec![bits_per_second / 1e9]))
 }

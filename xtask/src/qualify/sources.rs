@@ -18,9 +18,10 @@ const PATHSPECS: [&str; 4] =
 /// A snapshot of committed sources.
 pub struct Sources {
     root: PathBuf,
-    /// The abbreviated hash of `HEAD`.
+    /// The abbreviated hash of the last commit that changed the sources. A run that is resumed
+    /// after a commit of the documentation therefore records the same one.
     pub commit: String,
-    /// Modification times by path. They also reveal a change that was reverted during a suite.
+    /// Modification times by path. They also reveal a change that was undone during a suite.
     modified: BTreeMap<String, SystemTime>,
 }
 
@@ -37,7 +38,8 @@ impl Sources {
             modified.insert(path.to_owned(), metadata.modified()?);
         }
 
-        let commit = process::capture(git(root).args(["rev-parse", "--short=12", "HEAD"]))?;
+        let commit =
+            git_on_sources(root, &["rev-list", "-1", "--abbrev-commit", "--abbrev=12", "HEAD"])?;
         Ok(Self { root: root.to_owned(), commit: commit.trim().to_owned(), modified })
     }
 

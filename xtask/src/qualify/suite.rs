@@ -2,10 +2,11 @@
 //! must not modify the repository.
 
 use std::cell::OnceCell;
+use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
-use anyhow::{Result, anyhow};
+use anyhow::{Result, anyhow, ensure};
 
 use super::baseline;
 use crate::client_platform::ClientPlatform;
@@ -20,6 +21,7 @@ use crate::{
 const FUZZ_SECONDS_PER_TARGET: u32 = 60;
 const NETWORK_POLICY_ROUNDS: u32 = 150;
 const PROPERTY_SEEDS: u64 = 5;
+const SHORT_STANDBY_ROUNDS: u32 = 8;
 
 /// A suite, which has a row in `docs/qualification.md`.
 pub struct Suite {
@@ -29,8 +31,15 @@ pub struct Suite {
     pub run: fn(&Release, u64) -> Result<()>,
 }
 
-/// All suites, in the order in which they run.
+/// All suites. [`super::plan`] says when each runs.
 pub const SUITES: &[Suite] = &[
+    Suite { name: "e2e-all", uses_seed: false, run: run_e2e_all },
+    Suite { name: "crash-short", uses_seed: true, run: run_crash_short },
+    Suite { name: "standby-short", uses_seed: false, run: run_standby_short },
+    Suite { name: "migration-short", uses_seed: false, run: run_migration_short },
+    Suite { name: "soak-short", uses_seed: true, run: run_soak_short },
+    Suite { name: "online", uses_seed: false, run: run_online },
+    Suite { name: "online-stand-ins", uses_seed: false, run: run_online_stand_ins },
     Suite { name: "sled", uses_seed: true, run: run_sled },
     Suite { name: "crash", uses_seed: true, run: run_crash },
     Suite { name: "properties", uses_seed: true, run: run_properties },
@@ -47,6 +56,7 @@ pub const SUITES: &[Suite] = &[
     Suite { name: "migration", uses_seed: false, run: run_migration },
     Suite { name: "chaos", uses_seed: false, run: run_chaos },
     Suite { name: "topologies", uses_seed: false, run: run_topologies },
+    Suite { name: "fast-path", uses_seed: false, run: run_fast_path },
     Suite { name: "cgroup-v2", uses_seed: false, run: run_cgroup_v2 },
     Suite { name: "hosts", uses_seed: false, run: run_hosts },
     Suite { name: "hosts-upgrade", uses_seed: false, run: run_hosts_upgrade },
@@ -83,6 +93,41 @@ impl Package {
         let bin_dir = package::extract_debian(&file, &target.join("qualify/extracted"))?;
         Ok(Self { file, bin_dir })
     }
+}
+
+fn run_e2e_all(release: &Release, _: u64) -> Result<()> {
+    test::run_end_to_end(&release.package()?.bin_dir)
+}
+
+fn run_crash_short(_: &Release, seed: u64) -> Result<()> {
+    crash::run(&["--cycles", "1000", "--seed", &seed.to_string()].map(str::to_owned))
+}
+
+fn run_standby_short(release: &Release, _: u64) -> Result<()> {
+    let test = "volumes::standby::qualification::databases_fail_over_on_ext4";
+    let mut command = test_command(release, test, &["databases", "postgresql"])?;
+    process::run(command.env("SWARM_STANDBY_ROUNDS", SHORT_STANDBY_ROUNDS.to_string()))
+}
+
+fn run_migration_short(release: &Release, _: u64) -> Result<()> {
+    let tools = ["docker", "docker-engine", "docker-registry", "iptables", "postgresql", "traefik"];
+    run_tests(release, "migration::round_trip::from_the_containerd_image_store", &tools)?;
+    run_tests(release, "migration::crashes::of_the_leader_lose_no_row", &tools)
+}
+
+fn run_soak_short(release: &Release, seed: u64) -> Result<()> {
+    let args = ["--nodes", "6", "--duration", "20m", "--seed", &seed.to_string()];
+    soak::run_on(&release.package()?.bin_dir, &args.map(str::to_owned))
+}
+
+fn run_online(release: &Release, _: u64) -> Result<()> {
+    let mut command = test_command(release, "online::qualification::internet", &["curl"])?;
+    process::run(command.env("SWARM_ONLINE", "1"))
+}
+
+fn run_online_stand_ins(release: &Release, _: u64) -> Result<()> {
+    let tools = ["curl", "databases", "docker-registry", "knot", "pebble", "postgresql"];
+    run_tests(release, "online::qualification::stand_ins", &tools)
 }
 
 fn run_sled(_: &Release, seed: u64) -> Result<()> {
@@ -183,11 +228,54 @@ fn run_chaos(release: &Release, _: u64) -> Result<()> {
 }
 
 fn run_topologies(release: &Release, _: u64) -> Result<()> {
+    process::run(&mut topologies_command(release)?)
+}
+
+fn topologies_command(release: &Release) -> Result<Command> {
     setup::run(setup::Purpose::Test)?;
     setup::tools::install(&["iptables", "keepalived", "postgresql"])?;
     let driver = Compiler::Rustc.build("--bin=topologies")?.join("topologies");
 
-    process::run(Command::new(driver).env("SWARM_BIN_DIR", &release.package()?.bin_dir))
+    let mut command = Command::new(driver);
+    command.env("SWARM_BIN_DIR", &release.package()?.bin_dir);
+    Ok(command)
+}
+
+/// Runs the tests of the data plane with the fast path on all nodes, on some and on none.
+fn run_fast_path(release: &Release, _: u64) -> Result<()> {
+    let mut topologies = topologies_command(release)?;
+    topologies.args(["flat", "mixed", "multihomed", "small-mtu", "lossy"]);
+    let mut groups = vec![("topologies", topologies)];
+    for prefix in ["network::", "network_policy::", "chaos::"] {
+        groups.push((prefix, test_command(release, prefix, &[])?));
+    }
+
+    for mode in ["inline", "mixed", "off"] {
+        let mut total = 0;
+        for (name, command) in &mut groups {
+            let packets = count_fast_path_packets(command.env("SWARM_TEST_FAST_PATH", mode))?;
+            println!("fast-path: {mode}: {name} sent {packets} packets on the fast path");
+            ensure!(mode != "inline" || packets > 0, "{name} did not use the fast path");
+            total += packets;
+        }
+
+        // A mixed cluster of two nodes has no pair that can use inline encryption.
+        ensure!((total == 0) == (mode == "off"), "mode {mode} sent {total} fast path packets");
+    }
+    Ok(())
+}
+
+/// Runs tests, and returns the number of packets that their clusters have sent on the fast path.
+fn count_fast_path_packets(command: &mut Command) -> Result<u64> {
+    let counts = workspace::metadata()?.target_dir.join("qualify/fast-path-counts");
+    fs::write(&counts, "")?;
+    process::run(command.env("SWARM_TEST_FAST_PATH_COUNTS", &counts))?;
+
+    let mut total = 0;
+    for line in fs::read_to_string(&counts)?.lines() {
+        total += line.parse::<u64>()?;
+    }
+    Ok(total)
 }
 
 fn run_cgroup_v2(release: &Release, _: u64) -> Result<()> {

@@ -71,6 +71,38 @@ fn every_suite_has_a_row() {
 }
 
 #[test]
+fn gate_is_the_default() {
+    for line in ["--force", "gate"] {
+        let names: Vec<&str> = options(line).suites.iter().map(|suite| suite.name).collect();
+        assert_eq!(names, plan::GATE_SUITES);
+    }
+}
+
+#[test]
+#[ignore = "needs git"]
+fn run_that_resumes_after_a_documentation_commit_records_one_commit() {
+    let repository = Repository::new("one-commit");
+    repository.pass("sim").unwrap();
+    repository.commit();
+
+    assert_eq!(repository.pass("sim fuzz").unwrap(), ["fuzz"]);
+
+    let page = Page::in_repository(&repository.0);
+    assert_eq!(page.passing_commit("sim").unwrap(), page.passing_commit("fuzz").unwrap());
+}
+
+#[test]
+#[ignore = "needs git"]
+fn changed_subject_selects_its_suite() {
+    let repository = Repository::new("subject");
+    repository.write("deploy/image/build.sh", "text");
+    repository.commit();
+
+    assert_eq!(plan::changed_since(&repository.0, "HEAD~").unwrap(), ["docker-lab"]);
+    assert!(plan::changed_since(&repository.0, "HEAD").unwrap().is_empty());
+}
+
+#[test]
 fn unknown_suite_is_rejected() {
     assert!(Options::parse(&["nope".to_owned()]).is_err());
 }
@@ -141,8 +173,8 @@ fn uncommitted_sources_are_rejected() {
 
 #[test]
 #[ignore = "needs git"]
-fn reverted_change_during_a_suite_discards_its_result() {
-    let repository = Repository::new("reverted");
+fn undone_change_during_a_suite_discards_its_result() {
+    let repository = Repository::new("undone");
     // Writes within one clock tick have the same modification time.
     let source = File::open(repository.0.join("main.rs")).unwrap();
     source.set_modified(SystemTime::UNIX_EPOCH).unwrap();

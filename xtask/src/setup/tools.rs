@@ -44,10 +44,12 @@ const TOOLS: &[Tool] = &[
     system("buildah", "buildah", Binary("buildah"), "third-party image builder"),
     system("busybox", "busybox-static", File("/bin/busybox"), "minimal image"),
     system("chromium", "chromium-headless-shell", Binary("chromium-headless-shell"), "web UI"),
+    system("clang-14", "clang-14", Binary("clang-14"), "check of the embedded BPF objects"),
     system("createrepo_c", "createrepo-c", Binary("createrepo_c"), "dnf repository"),
     system("curl", "curl", Binary("curl"), "third-party HTTPS client"),
     system("dnf", "dnf", Binary("dnf"), "installation from the dnf repository"),
     system("docker-registry", "docker-registry", Binary("docker-registry"), "image registry"),
+    system("ethtool", "ethtool", Binary("ethtool"), "links without offloads"),
     system("fish", "fish", Binary("fish"), "shell completion"),
     system(
         "flask",
@@ -76,6 +78,7 @@ const TOOLS: &[Tool] = &[
     system("skopeo", "skopeo", Binary("skopeo"), "third-party registry client"),
     system("ssh", "openssh-client", Binary("ssh"), "SSH client, agent and keys"),
     system("sshd", "openssh-server", File("/usr/sbin/sshd"), "SSH transport"),
+    system("tini", "tini", Binary("tini-static"), "--init with an external runtime"),
     system("tmux", "tmux", Binary("tmux"), "terminal screen capture"),
     system("umoci", "umoci", Binary("umoci"), "OCI layout modification"),
     system("zsh", "zsh", Binary("zsh"), "shell completion"),
@@ -140,12 +143,24 @@ const TOOLS: &[Tool] = &[
     files("lychee", &[Conda(&["lychee=0.23.0=0"])], &[("bin/lychee", "lychee")]),
     files("mdbook", &[Conda(&["mdbook=0.5.2=0"])], &[("bin/mdbook", "mdbook")]),
     tree("mongodb", &[Conda(MONGODB_PACKAGES)]),
+    tree(
+        "oci-schema",
+        &[
+            Python("attrs==23.2.0 jsonschema==4.17.3 pyrsistent==0.20.0"),
+            Debian("trixie", &["golang-github-opencontainers-specs-dev"]),
+        ],
+    ),
+    // The provider fails with later releases of Authlib than the one in the lock file.
+    tree("oidc-provider", &[Python(include_str!("locks/oidc-provider.txt"))]),
+    tree("opentofu", &[Conda(&["opentofu=1.11.5=0", "terraform-provider-docker=4.2.0=0"])]),
     // Earlier releases do not provide renewal information.
     tree("pebble", &[Debian("trixie", &["pebble"])]),
     files("prometheus", &[Debian("bookworm", &["prometheus"])], &[("usr/bin", "prometheus")]),
     tree("proxy-peers", &[Debian("bookworm", PROXY_PEER_PACKAGES)]),
     files("rclone", &[Conda(&["rclone=1.73.3=0"])], &[("bin/rclone", "rclone")]),
     tree("rsyslog", &[Debian("bookworm", &["rsyslog", "libestr0", "libfastjson4"])]),
+    tree("runc", &[Debian("bookworm", &["runc"])]),
+    tree("runsc", &[Debian("trixie", &["runsc"])]),
     tree("sen", &[Python(include_str!("locks/sen.txt"))]),
     files("sops", &[Conda(&["go-sops=3.13.1=1"])], &[("bin/sops", "sops")]),
     // sudo loads the PAM modules of this machine.

@@ -29,6 +29,18 @@ const FEATURES: &[Feature] = &[
         probe: || exists("/proc/sys/kernel/unprivileged_bpf_disabled"),
     },
     Feature {
+        name: "BPF programs on links (Linux 6.6)",
+        filter: "(package(swarm-overlay-net) | binary(e2e)) & test(fast_path::)",
+        // The function is part of the interface that attaches the programs.
+        probe: || {
+            process::succeeds(Command::new("grep").args([
+                "-qw",
+                "tcx_link_attach",
+                "/proc/kallsyms",
+            ]))
+        },
+    },
+    Feature {
         name: "legacy iptables",
         filter: "package(swarm-overlay-net) & test(reports_legacy_iptables_chains)",
         probe: || {

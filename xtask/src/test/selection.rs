@@ -32,8 +32,18 @@ const CORE_MODULES: [&str; 14] = [
 ];
 
 /// The tools that the default run may install. Each is a small Debian package.
-const CORE_TOOLS: [&str; 9] =
-    ["busybox", "curl", "docker-registry", "git", "iptables", "mkfs.xfs", "python3", "ssh", "sshd"];
+const CORE_TOOLS: [&str; 10] = [
+    "busybox",
+    "curl",
+    "docker-registry",
+    "ethtool",
+    "git",
+    "iptables",
+    "mkfs.xfs",
+    "python3",
+    "ssh",
+    "sshd",
+];
 
 /// The tests that a command asks for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,6 +53,8 @@ pub enum Scope<'a> {
     Core,
     /// All tests except those that `cargo xtask qualify` runs.
     All,
+    /// The end-to-end tests of [`Self::All`].
+    EndToEnd,
     /// The tests whose name contains one of the filters, or whose package equals one.
     Matching(&'a [String]),
 }
@@ -87,6 +99,10 @@ pub fn select(tests: &[Test<'_>], scope: Scope<'_>) -> Result<Selection> {
 
     let mut selection = Selection::default();
     for test in tests {
+        if scope == Scope::EndToEnd && test.target.name != END_TO_END_TARGET {
+            continue;
+        }
+
         if is_for_qualification(test) {
             selection.deferred.push(test.name.clone());
         } else if scope == Scope::Core && !is_core(test) {
@@ -235,8 +251,26 @@ mod tests {
         assert!(selection.tools.contains("chromium") && !selection.tools.contains("docker-engine"));
         assert_eq!(
             Vec::from_iter(modules),
-            ["differential", "docker_lab", "migration", "package", "upgrade", "volumes", "windows"]
+            [
+                "differential",
+                "docker_lab",
+                "migration",
+                "online",
+                "package",
+                "upgrade",
+                "volumes",
+                "windows"
+            ]
         );
+    }
+
+    #[test]
+    fn end_to_end_scope_builds_one_target() {
+        let targets = workspace::metadata().unwrap().targets;
+        let selection = select(&catalog::read(&targets).unwrap(), Scope::EndToEnd).unwrap();
+
+        assert!(selection.not_core.is_empty() && !selection.deferred.is_empty());
+        assert_eq!(Vec::from_iter(selection.cargo_flags), ["--package=swarm-tests", "--test=e2e"]);
     }
 
     #[test]

@@ -10,12 +10,14 @@
 //! - [`probes`] and [`database`]: the workloads.
 //! - [`systemd`] and [`outage`]: the checks.
 //! - [`e2e`]: a separate suite that runs the end-to-end tests on one such server.
+//! - [`fast_path`]: a separate suite that tests the fast path on virtio links.
 //! - [`upgrade`]: a separate suite that upgrades two such servers.
 
 mod cluster;
 mod database;
 mod disk;
 pub mod e2e;
+pub mod fast_path;
 mod network;
 mod outage;
 mod probes;
@@ -34,6 +36,7 @@ use self::disk::Image;
 use self::network::Network;
 use self::report::Report;
 use self::server::Server;
+use super::kernel;
 use crate::compiler::Compiler;
 use crate::{package, setup, workspace};
 
@@ -89,7 +92,12 @@ fn create_network_and_image(suite: &str) -> Result<(Arc<Network>, Image)> {
     super::prepare()?;
     setup::run(setup::Purpose::Test)?;
     let cache = workspace::metadata()?.target_dir.join("vm");
-    let image = disk::fetch(&cache)?;
+    let kernel = if suite == fast_path::SUITE {
+        kernel::fetch_recent(&cache)?
+    } else {
+        kernel::fetch(&cache)?
+    };
+    let image = disk::fetch(&cache, kernel)?;
 
     let directory = cache.join(suite);
     workspace::create_empty_dir(&directory)?;

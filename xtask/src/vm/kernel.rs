@@ -12,14 +12,21 @@ use crate::setup::apt;
 
 /// Metapackage that depends on the current kernel package.
 const METAPACKAGE: &str = "linux-image-cloud-amd64";
+/// The same for the newer kernel of Debian 12, whose default one is too old for the fast path.
+const RECENT_METAPACKAGE: &str = "linux-image-6.12-cloud-amd64";
 
 /// Returns the root of the unpacked kernel package beneath `directory`, downloading it if needed.
 pub fn fetch(directory: &Path) -> Result<PathBuf> {
     // Package lists may be missing, or may name a kernel that the archive no longer has.
-    unpack_current(directory).or_else(|_| {
+    unpack_current(METAPACKAGE, directory).or_else(|_| {
         apt::update()?;
-        unpack_current(directory)
+        unpack_current(METAPACKAGE, directory)
     })
+}
+
+/// Like [`fetch`], for a kernel that supports the fast path. After Debian 12, the default one does.
+pub fn fetch_recent(directory: &Path) -> Result<PathBuf> {
+    unpack_current(RECENT_METAPACKAGE, directory).or_else(|_| fetch(directory))
 }
 
 /// Like [`fetch`], for the package with `apparmor_parser`.
@@ -27,8 +34,8 @@ pub fn fetch_apparmor(directory: &Path) -> Result<PathBuf> {
     unpack("apparmor", directory)
 }
 
-fn unpack_current(directory: &Path) -> Result<PathBuf> {
-    let args = ["depends", "--important", METAPACKAGE];
+fn unpack_current(metapackage: &str, directory: &Path) -> Result<PathBuf> {
+    let args = ["depends", "--important", metapackage];
     let depends = process::capture(Command::new("apt-cache").args(args))?;
     let package = package_name(&depends).context("the package lists contain no kernel")?;
     unpack(package, directory)

@@ -36,7 +36,7 @@ impl Peer {
 }
 
 /// Decision on how to serve a request.
-struct Plan {
+struct RequestPlan {
     client: ClientInfo,
     action: Action,
     log_entry: Option<Box<Entry>>,
@@ -102,7 +102,7 @@ impl Handler {
     /// Returns the response to a request.
     pub async fn handle(&self, peer: &Peer, request: Request<Body>) -> Response<Body> {
         let start = Instant::now();
-        let (request, Plan { client, action, log_entry }) = self.plan(peer, request);
+        let (request, RequestPlan { client, action, log_entry }) = self.plan(peer, request);
 
         let (response, route) = match action {
             Action::Respond(response, route) => (*response, route),
@@ -130,7 +130,7 @@ impl Handler {
         }
     }
 
-    fn plan(&self, peer: &Peer, request: Request<Body>) -> (Request<Body>, Plan) {
+    fn plan(&self, peer: &Peer, request: Request<Body>) -> (Request<Body>, RequestPlan) {
         let snapshot = self.snapshot();
         let (mut head, body) = request.into_parts();
 
@@ -162,7 +162,7 @@ impl Handler {
             log_entry = Some(entry);
         }
 
-        (request, Plan { client, action, log_entry })
+        (request, RequestPlan { client, action, log_entry })
     }
 }
 

@@ -2,7 +2,6 @@
 
 mod connection;
 mod context;
-mod escape;
 mod exchange;
 mod handshake;
 mod http1;

@@ -34,7 +34,8 @@ impl Check<Doctor> for ProxyErrors {
         let state = node.http_proxy.state().borrow().report.clone();
         for error in &state.errors {
             let remedy = "if another program uses a port, stop it or change the HTTP ports or \
-                          nodes with 'swarmctl update'; otherwise, check the log of swarmd on \
+                          nodes with 'swarmctl cluster update'; otherwise, \
+                          check the log of swarmd on \
                           that node";
             report.add(&HTTP_PROXY_FAILED, Object::only(PROXY), error, remedy);
         }

@@ -37,7 +37,7 @@ impl Check<Doctor> for ManagerSession {
     fn check(&self, node: &Doctor, now: UnixTime, report: &mut Report) {
         let rejection = node.session.borrow().removal_reason.clone();
         if let Some(cause) = rejection {
-            let remedy = "run 'swarmctl leave' and then 'swarmctl join' on this machine";
+            let remedy = "run 'swarmctl cluster leave' and then 'swarmctl join' on this machine";
             report.add(&MANAGERS_UNREACHABLE, Object::only("managers"), cause, remedy);
         } else if node.session.borrow().connection.is_none() {
             let identity = node.credentials.identity();

@@ -12,8 +12,10 @@ use std::time::{Duration, SystemTime};
 use parking_lot::Mutex;
 use swarm_api::id::{Id, IdBuf};
 use swarm_api::time::{timestamp, to_proto};
-use swarm_api::{Network, NetworkProbeResult, NetworkSpec, Node, PeerPath, TunnelState};
-use swarm_overlay_net::{NetError, NodeNet, PathReport, ProbeReport, TunnelStatus};
+use swarm_api::{
+    FastPathState, Network, NetworkProbeResult, NetworkSpec, Node, PeerPath, TunnelState,
+};
+use swarm_overlay_net::{FastPathStatus, NetError, NodeNet, PathReport, ProbeReport, TunnelStatus};
 use tokio::sync::watch;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -270,6 +272,18 @@ fn to_peer_path(path: PathReport, tunnels: Option<&TunnelStatus>) -> PeerPath {
         path_mtu: path.mtu,
         accepts_spoofed: path.accepts_spoofed,
         tunnel,
+        fast_path: Some(to_fast_path_state(path.fast_path)),
+    }
+}
+
+fn to_fast_path_state(status: FastPathStatus) -> FastPathState {
+    match status {
+        Ok(counters) => FastPathState {
+            fallback_reason: String::new(),
+            sent_packets: counters.sent,
+            received_packets: counters.received,
+        },
+        Err(reason) => FastPathState { fallback_reason: reason.to_string(), ..Default::default() },
     }
 }
 

@@ -4,6 +4,7 @@
 //! guaranteed to reply.
 
 use std::collections::BTreeMap;
+use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,11 +41,18 @@ const PUBLISHED_PORT_UNREACHABLE: Kind = Kind::new(
     "A published TCP port accepts no connections, although a task is ready.",
 );
 
+const PUBLISHED_PORT_REFUSED: Kind = Kind::new(
+    "published-port-refused",
+    Severity::Error,
+    "A published TCP port refuses connections. On a worker, which cannot tell whether the port is \
+     only idle, this is a note.",
+);
+
 pub(super) struct PublishedPorts;
 
 impl Probe<Doctor> for PublishedPorts {
     fn kinds(&self) -> &'static [Kind] {
-        &[PUBLISHED_PORT_UNREACHABLE]
+        &[PUBLISHED_PORT_UNREACHABLE, PUBLISHED_PORT_REFUSED]
     }
 
     fn probe<'a>(&'a self, node: &'a Doctor) -> BoxFuture<'a, Report> {
@@ -70,12 +78,17 @@ async fn check(node: &Doctor) -> Report {
 
     let attempts = ports.into_iter().map(|port| async move {
         let connected = timeout(CONNECT_TIMEOUT, TcpStream::connect(port.addr)).await;
-        let reason = match connected {
+        let (kind, reason) = match connected {
             Ok(Ok(_)) => return None,
-            Ok(Err(error)) => error.to_string(),
-            Err(_) => format!("no response within {CONNECT_TIMEOUT:?}"),
+            Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => {
+                (PUBLISHED_PORT_REFUSED, error.to_string())
+            }
+            Ok(Err(error)) => (PUBLISHED_PORT_UNREACHABLE, error.to_string()),
+            Err(_) => {
+                (PUBLISHED_PORT_UNREACHABLE, format!("no response within {CONNECT_TIMEOUT:?}"))
+            }
         };
-        Some((port, reason))
+        Some((port, kind, reason))
     });
     let attempts = futures::stream::iter(attempts).buffer_unordered(MAX_CONCURRENCY);
     let outcomes: Vec<_> = attempts.collect().await;
@@ -85,7 +98,7 @@ async fn check(node: &Doctor) -> Report {
     let assignments = node.current_assignments();
     let dead_peers = node.networks.dead_paths(&assignments).peers;
 
-    for (port, reason) in outcomes.into_iter().flatten() {
+    for (port, kind, reason) in outcomes.into_iter().flatten() {
         if !still_expected.contains(&port) {
             continue;
         }
@@ -98,7 +111,7 @@ async fn check(node: &Doctor) -> Report {
              firewall blocks the port"
         );
         let object = Object::named("service", service);
-        let entry = report.add(&PUBLISHED_PORT_UNREACHABLE, object, cause, remedy);
+        let entry = report.add(&kind, object, cause, remedy);
         if let Some(peer) = dead_peer {
             entry.caused_by(&PATH_DOWN, &peer.id).caused_by(&DATA_PATH_DOWN, "");
         }

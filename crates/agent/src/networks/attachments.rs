@@ -103,6 +103,7 @@ impl Networks {
             let mut attachment =
                 configure(Attachment::new(id.as_str(), address), spec.interfaces.get(id));
             attachment.extra.extend(spec.static_ipv6.get(id).copied().map(IpAddr::V6));
+            attachment.dynamic = spec.dynamic_networks.contains(id);
 
             let has_table = ids_with_table.iter().any(|other| other == id.as_str());
             let existing_lan = lan_attachments.iter().find(|lan| lan.network_id == id.as_str());

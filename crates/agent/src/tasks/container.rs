@@ -1,5 +1,5 @@
-//! Container-backed [`Controller`]: fetches a task's image, creates its sandbox and container, and
-//! runs the container.
+//! Container-backed [`TaskController`]: fetches a task's image, creates its sandbox and container,
+//! and runs the container.
 //!
 //! Containers are looked up by name (`service.slot.taskid`), so every method can be repeated after
 //! a restart.
@@ -54,7 +54,7 @@ use crate::networks::connections::wait_until_acked;
 use crate::networks::drain::{DrainError, DrainWaiter};
 use crate::networks::interface::interfaces;
 use crate::networks::{HostNetwork, NetworkAddress, Networks, NetworksError, SandboxSpec};
-use crate::tasks::controller::{Controller, Executor, Exit, StepError, desired_networks};
+use crate::tasks::controller::{Executor, Exit, StepError, TaskController, desired_networks};
 use crate::tasks::lease::Lease;
 use crate::tasks::limit::ConcurrencyLimit;
 use crate::tasks::reboot;
@@ -126,12 +126,12 @@ impl Executor for NodeExecutor {
                 floating_addresses: host.floating_addresses,
                 firewall_blocks: host.firewall_blocks,
                 cdi_devices: access::cdi_devices(&self.0.engine).await,
-                ..self.0.node_info.describe()
+                ..access::with_runtimes(self.0.node_info.describe(), &self.0.engine)
             }
         })
     }
 
-    fn controller(&self, task: &Task) -> Arc<dyn Controller> {
+    fn controller(&self, task: &Task) -> Arc<dyn TaskController> {
         Arc::new(ContainerController::new(self.0.clone(), task))
     }
 }
@@ -159,6 +159,8 @@ struct ContainerController {
     progress: watch::Sender<String>,
     /// Whether the last fetch found no source for an image.
     image_unavailable: AtomicBool,
+    /// Whether the engine has found that the container's command cannot run.
+    command_not_executable: AtomicBool,
     /// Whether the task waits only for a move or restore of its volumes to be committed.
     awaiting_volumes: AtomicBool,
     /// Whether a post-start hook has yet to succeed.
@@ -185,6 +187,7 @@ impl ContainerController {
             host_ports: Mutex::new(host_ports.unwrap_or_default()),
             progress: watch::Sender::default(),
             image_unavailable: AtomicBool::default(),
+            command_not_executable: AtomicBool::default(),
             awaiting_volumes: AtomicBool::default(),
             post_start_pending: has_post_start.into(),
             is_restarted: AtomicBool::default(),
@@ -195,7 +198,7 @@ impl ContainerController {
     }
 }
 
-impl Controller for ContainerController {
+impl TaskController for ContainerController {
     fn prepare(&self) -> BoxFuture<'_, Result<(), StepError>> {
         Box::pin(async move {
             if let Some(spec) = &self.task.spec {
@@ -255,7 +258,9 @@ impl Controller for ContainerController {
     ) -> BoxFuture<'a, Result<(), StepError>> {
         Box::pin(async move {
             *self.networks.lock() = networks.to_vec();
-            self.ensure_sandbox(SandboxSetup::Update).await?;
+            if self.has_sandbox() {
+                self.ensure_sandbox(SandboxSetup::Update).await?;
+            }
             Ok(())
         })
     }
@@ -393,6 +398,10 @@ impl Controller for ContainerController {
         self.image_unavailable.load(Ordering::SeqCst)
     }
 
+    fn is_command_not_executable(&self) -> bool {
+        self.command_not_executable.load(Ordering::SeqCst)
+    }
+
     fn is_awaiting_volumes(&self) -> bool {
         self.awaiting_volumes.load(Ordering::SeqCst)
     }
@@ -524,6 +533,7 @@ impl ContainerController {
 
         let spec = SandboxSpec {
             attachments: self.attachments()?,
+            dynamic_networks: self.dynamic_networks(),
             interfaces: self.task.spec.as_deref().map(interfaces).unwrap_or_default(),
             static_ipv6: self.static_ipv6(),
             userns,
@@ -593,6 +603,11 @@ impl ContainerController {
 
     fn networks(&self) -> Vec<NetworkAttachment> {
         self.networks.lock().clone()
+    }
+
+    fn dynamic_networks(&self) -> BTreeSet<IdBuf<Network>> {
+        let dynamic = self.networks().into_iter().filter(|network| network.dynamic);
+        dynamic.map(|network| network.network_id().to_owned()).collect()
     }
 
     /// Returns the task's network IDs, each with its address unless this node allocates it.

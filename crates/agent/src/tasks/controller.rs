@@ -53,7 +53,7 @@ pub fn desired_networks(task: &Task) -> Vec<NetworkAttachment> {
 }
 
 /// Controls the lifecycle of a task's container.
-pub trait Controller: Send + Sync + 'static {
+pub trait TaskController: Send + Sync + 'static {
     /// Fetches the image, waits for the managed volumes, and creates the sandbox and the container.
     fn prepare(&self) -> BoxFuture<'_, Result<(), StepError>>;
     /// Starts the container, runs its hooks and waits until it is ready. A container with a health
@@ -74,6 +74,10 @@ pub trait Controller: Send + Sync + 'static {
     }
     /// Returns whether a step failed because no registry and no other node supplied an image.
     fn is_image_unavailable(&self) -> bool {
+        false
+    }
+    /// Returns whether a step failed because the command does not exist or is not executable.
+    fn is_command_not_executable(&self) -> bool {
         false
     }
     /// Waits for assignments, and returns whether they arrived in time.
@@ -149,5 +153,5 @@ pub trait Executor: Send + Sync + 'static {
     /// Returns the node's description for the managers, without its TLS information.
     fn describe(&self) -> BoxFuture<'_, NodeDescription>;
     /// Returns a controller for `task`. The container may or may not exist yet.
-    fn controller(&self, task: &Task) -> Arc<dyn Controller>;
+    fn controller(&self, task: &Task) -> Arc<dyn TaskController>;
 }

@@ -22,7 +22,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-use crate::tasks::controller::{Controller, Exit, StepError, desired_networks};
+use crate::tasks::controller::{Exit, StepError, TaskController, desired_networks};
 use crate::tasks::reboot;
 use crate::tasks::shutdown_gate::ShutdownGate;
 use crate::tasks::status_queue::StatusQueue;
@@ -62,7 +62,7 @@ pub enum TaskCommand {
 pub struct TaskActor {
     task: Task,
     status: TaskStatus,
-    controller: Arc<dyn Controller>,
+    controller: Arc<dyn TaskController>,
     commands: watch::Receiver<TaskCommand>,
     /// Whether the last command that was applied is [`TaskCommand::Remove`].
     is_removal_requested: bool,
@@ -90,7 +90,7 @@ impl TaskActor {
     /// Creates an actor that resumes from the state in the task's status.
     pub fn new(
         task: Task,
-        controller: Arc<dyn Controller>,
+        controller: Arc<dyn TaskController>,
         commands: watch::Receiver<TaskCommand>,
         status_queue: StatusQueue,
         cancel: CancellationToken,
@@ -583,6 +583,7 @@ impl TaskActor {
             self.controller.observe_failure().await;
         }
         self.status.image_unavailable = self.controller.is_image_unavailable();
+        self.status.command_not_executable = self.controller.is_command_not_executable();
         self.status.err = error.clone();
         self.transition(state, &error).await;
     }
@@ -657,7 +658,7 @@ impl TaskActor {
 /// Attaches the container to `networks`. Sleeps before returning an error, so that the caller can
 /// retry immediately. Never returns if `networks` is `None`.
 async fn attach(
-    controller: &dyn Controller,
+    controller: &dyn TaskController,
     networks: Option<Vec<NetworkAttachment>>,
 ) -> Result<(), StepError> {
     let Some(networks) = networks else { return std::future::pending().await };

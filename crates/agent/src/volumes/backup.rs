@@ -1,5 +1,5 @@
 //! Backups. The first applicable method makes the data consistent: a dump command, a clone of the
-//! paused containers' files, or stopping the tasks for a final pass.
+//! paused containers' files, or stopping the tasks for a final round.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -10,7 +10,7 @@ use swarm_api::{BackupConsistency, VolumeStage};
 use swarm_engine::volume::ScratchDir;
 use swarm_engine::{ContainerState, ExecSpec, MountKind};
 use swarm_spec::volume::command_scope;
-use swarm_volume::job::{Command, ErrorKind, Event, Expected, Job, JobError, Passes, Repository};
+use swarm_volume::job::{Command, ErrorKind, Event, Expected, Job, JobError, Repository, Rounds};
 use swarm_volume::worker::Worker;
 use tokio::time::timeout;
 
@@ -36,7 +36,7 @@ enum Source {
     Dump,
     /// A clone of the volume.
     Freeze(ScratchDir),
-    /// The volume, whose tasks must stop for the final pass.
+    /// The volume, whose tasks must stop for the final round.
     Stop,
 }
 
@@ -72,7 +72,7 @@ pub async fn run(operation: &Operation) -> Result<Option<BoxFuture<'static, ()>>
 async fn prepare_repository(operation: &Operation, repository: Repository) -> Result<(), JobError> {
     match operation.run_without_progress(&Job::Prepare { repository }).await {
         Err(error) if error.kind == ErrorKind::NotFound => Err(failure(format!(
-            "{error}; to start over, run 'swarmctl volume backup --new-repository {}'",
+            "{error}; to start over, run 'swarmctl volume backup create --new-repository {}'",
             operation.name()
         ))),
         result => result,
@@ -87,22 +87,22 @@ async fn store(
     dir: PathBuf,
     source: Source,
 ) -> Result<Vec<String>, JobError> {
-    let (consistency, source_dir, passes) = match &source {
-        Source::Dump => (BackupConsistency::Dump, dir, Passes::One),
-        Source::Freeze(clone) => (BackupConsistency::Freeze, clone.path(), Passes::One),
-        Source::Stop => (BackupConsistency::Stop, dir, Passes::UntilFinalize),
+    let (consistency, source_dir, rounds) = match &source {
+        Source::Dump => (BackupConsistency::Dump, dir, Rounds::One),
+        Source::Freeze(clone) => (BackupConsistency::Freeze, clone.path(), Rounds::One),
+        Source::Stop => (BackupConsistency::Stop, dir, Rounds::UntilFinalize),
     };
     let job = Job::Backup {
         repository,
         source: source_dir,
-        passes,
+        rounds,
         accept_shrink: operation.spec.accept_shrink,
         hostname: operation.volume.hostname.clone(),
         consistency: consistency.name().to_owned(),
     };
 
     let mut worker = Worker::start(&operation.context.program, &job).await?;
-    if passes == Passes::UntilFinalize {
+    if rounds == Rounds::UntilFinalize {
         stop_tasks_after_upload(operation, &mut worker).await?;
         worker.send(Command::Finalize).await;
     }
@@ -180,7 +180,7 @@ async fn choose_source(operation: &Operation, source: &Path) -> Result<Source, J
                 ),
             }
         } else if let Some(container) = dump_container(operation)? {
-            // A standby pass must not hide the container, but merely delays a running command.
+            // A standby refresh must not hide the container, but merely delays a running command.
             drop(lock);
 
             dump(operation, &container).await?;

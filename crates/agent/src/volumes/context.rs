@@ -18,13 +18,13 @@ use crate::tasks::container::Trials;
 
 /// Maximum number of incoming moves that copy their initial data concurrently.
 const MAX_TRANSFERS: usize = 4;
-/// Maximum number of concurrent incoming standby passes.
-const MAX_STANDBY_PASSES: usize = 4;
+/// Maximum number of concurrent incoming standby refreshes.
+const MAX_STANDBY_REFRESHES: usize = 4;
 /// Maximum number of concurrent backups, restores and verifications. Each can use all CPUs.
 const MAX_BACKUP_JOBS: usize = 2;
 
 /// Error messages by volume name. The key is `None` for a failure to list or to delete copies.
-pub type ReconcileErrors = BTreeMap<Option<String>, String>;
+pub type OrchestratorErrors = BTreeMap<Option<String>, String>;
 
 /// Inputs of the volume components.
 pub struct VolumesConfig {
@@ -42,7 +42,7 @@ pub struct VolumesConfig {
 
 type RepositoryLock = Arc<tokio::sync::Mutex<()>>;
 
-/// Lock of a volume. Holds the ID of the last standby pass that this node has served.
+/// Lock of a volume. Holds the ID of the last standby refresh that this node has served.
 type VolumeLock = Arc<tokio::sync::Mutex<String>>;
 
 /// Exclusive access to a repository among the jobs of this node.
@@ -62,7 +62,7 @@ pub struct Context {
     pub assignments: watch::Receiver<Option<Arc<Assignments>>>,
     pub reports: Reports,
     /// Errors of the last reconciliation.
-    pub errors: watch::Sender<ReconcileErrors>,
+    pub errors: watch::Sender<OrchestratorErrors>,
     /// Notified when an operation has ended, so that the sizes of managed volumes are measured
     /// again.
     pub operation_ended: watch::Sender<()>,
@@ -103,7 +103,7 @@ impl Context {
             rescan: Notify::new(),
             trials: OnceLock::new(),
             transfer_permits: Semaphore::new(MAX_TRANSFERS),
-            standby_permits: Semaphore::new(MAX_STANDBY_PASSES),
+            standby_permits: Semaphore::new(MAX_STANDBY_REFRESHES),
             volume_locks: Mutex::default(),
             backup_permits: Arc::new(Semaphore::new(MAX_BACKUP_JOBS)),
             repositories: Mutex::default(),

@@ -13,7 +13,7 @@ use tokio::sync::broadcast;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, interval_at, sleep_until};
 
-use super::context::{Context, ReconcileErrors};
+use super::context::{Context, OrchestratorErrors};
 use super::operation::Operation;
 use super::plan::{Action, plan};
 use super::report::OperationKey;
@@ -119,7 +119,7 @@ impl Reconciler {
     }
 
     /// Plans and applies the changes.
-    async fn apply_plan(&self, assigned: &ById<Volume, VolumeAssignment>) -> ReconcileErrors {
+    async fn apply_plan(&self, assigned: &ById<Volume, VolumeAssignment>) -> OrchestratorErrors {
         let copies = match self.context.engine.volumes().copies().await {
             Ok(copies) => copies,
             Err(error) => {
@@ -153,7 +153,7 @@ impl Reconciler {
     }
 
     /// Logs the errors that are new, and passes all of them to the waiting tasks.
-    fn publish_errors(&self, errors: ReconcileErrors) {
+    fn publish_errors(&self, errors: OrchestratorErrors) {
         self.context.errors.send_if_modified(|previous| {
             for (volume, error) in &errors {
                 if previous.get(volume) != Some(error) {

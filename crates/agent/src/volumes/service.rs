@@ -51,7 +51,7 @@ impl VolumeDataService {
     }
 
     /// Waits for an assignment in which `caller` is the destination of the requested move or
-    /// standby pass from this node.
+    /// standby refresh from this node.
     async fn find_transfer(
         &self,
         caller: &Id<Node>,

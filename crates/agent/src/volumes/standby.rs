@@ -1,12 +1,12 @@
-//! Standby passes and failover. A pass is the transfer of a move, except that the source freezes the
-//! volume's containers instead of stopping them. See `docs/design/standby.md`.
+//! Standby refreshes and failover. A refresh is the transfer of a move, except that the source
+//! freezes the volume's containers instead of stopping them. See `docs/design/standby.md`.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_api::time::to_nanos;
-use swarm_api::{LastPass, Standby, VolumeStage};
+use swarm_api::{LastRefresh, Standby, VolumeStage};
 use swarm_disk::Level;
 use swarm_engine::WaitCondition;
 use swarm_engine::volume::{CopyId, ScratchDir, StandbyRecord};
@@ -28,20 +28,21 @@ const MIN_FREEZE_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_FREEZE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Rate at which a hard disk reads, in bytes per second.
 const SLOW_READ_RATE: u64 = 100_000_000;
-/// Time without progress after which the standby node gives up a pass.
+/// Time without progress after which the standby node gives up a refresh.
 const STALL_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Runs a pass on the standby node. It is not retried here, because each attempt freezes the tasks.
+/// Runs a refresh on the standby node. It is not retried here, because each attempt freezes the
+/// tasks.
 pub async fn receive(operation: &Operation) -> Result<(), JobError> {
     let standby = standby_of(operation)?;
     let store = operation.context.engine.volumes();
     let _permit = operation.context.standby_permits.acquire().await;
-    // The job of a dropped pass may still be exchanging the two directories, and a failover may be
-    // reading the standby copy.
+    // The job of a dropped refresh may still be exchanging the two directories, and a failover may
+    // be reading the standby copy.
     let lock = operation.context.lock_volume(operation.volume.id()).await;
 
-    // The spare has the data of the pass before the last one, so only the changes since then are
-    // sent. A failure leaves it in any state, which the next pass repairs.
+    // The spare has the data of the refresh before the last one, so only the changes since then are
+    // sent. A failure leaves it in any state, which the next refresh repairs.
     let spare = copy_id(operation, standby.spare_generation);
     let dir = store.stage(&spare, &operation.spec.id).await.map_err(failure)?.data_dir;
     let min_free_bytes = min_free_bytes(&dir).await?;
@@ -59,18 +60,18 @@ pub async fn receive(operation: &Operation) -> Result<(), JobError> {
     Ok(())
 }
 
-/// Starts sending a pass from the node with the current copy.
+/// Starts sending a refresh from the node with the current copy.
 pub async fn send(
     operation: Operation,
     incoming: Streaming<VolumeChunk>,
     superseded: CancellationToken,
 ) -> Result<Chunks, Status> {
-    if standby_of(&operation).is_ok_and(|standby| standby.last_pass() == LastPass::Running) {
+    if standby_of(&operation).is_ok_and(|standby| standby.last_refresh() == LastRefresh::Running) {
         wait_until_unused(&operation).await;
     }
 
     let source = operation.current_data_dir().await.map_err(to_status)?;
-    let clone = begin_pass(&operation, &source).await.map_err(to_status)?;
+    let clone = begin_refresh(&operation, &source).await.map_err(to_status)?;
     // A clone no longer changes, so it is sent like the volume of a move whose tasks have stopped.
     let job = match &clone {
         Some(clone) => Job::Send { source: clone.path(), bandwidth_limit: 0 },
@@ -85,8 +86,8 @@ pub async fn send(
     Ok(source::serve(operation, job, socket, incoming, superseded))
 }
 
-/// Waits until no running container uses the volume. The managers start the last pass when the tasks
-/// have stopped, but a host shutdown stops standalone containers after that.
+/// Waits until no running container uses the volume. The managers start the last refresh when the
+/// tasks have stopped, but a host shutdown stops standalone containers after that.
 async fn wait_until_unused(operation: &Operation) {
     let engine = &operation.context.engine;
     for container in engine.running_containers_using(operation.name()) {
@@ -97,14 +98,17 @@ async fn wait_until_unused(operation: &Operation) {
     }
 }
 
-/// Records that the pass is being served, and clones the volume if its filesystem has reflinks.
-async fn begin_pass(operation: &Operation, source: &Path) -> Result<Option<ScratchDir>, JobError> {
+/// Records that the refresh is being served, and clones the volume if its filesystem has reflinks.
+async fn begin_refresh(
+    operation: &Operation,
+    source: &Path,
+) -> Result<Option<ScratchDir>, JobError> {
     // Otherwise the standby node could keep the tasks frozen by reconnecting.
-    let mut last_pass_id = operation.context.lock_volume(operation.volume.id()).await;
-    if *last_pass_id == operation.spec.id {
-        return Err(failure("the pass was interrupted"));
+    let mut last_refresh_id = operation.context.lock_volume(operation.volume.id()).await;
+    if *last_refresh_id == operation.spec.id {
+        return Err(failure("the refresh was interrupted"));
     }
-    last_pass_id.clone_from(&operation.spec.id);
+    last_refresh_id.clone_from(&operation.spec.id);
 
     clone_paused(operation, source).await
 }
@@ -118,7 +122,7 @@ async fn supervise(
     if clone.is_some() {
         worker.send(Command::Finalize).await;
     } else {
-        // The live passes leave little to send during the pause. Without the confirmation, the
+        // The live rounds leave little to send during the pause. Without the confirmation, the
         // receiver does not finish, so files that were read after an early thaw never become the
         // copy.
         worker.wait_for_event(Event::Converged).await?;
@@ -152,13 +156,13 @@ async fn send_frozen(operation: &Operation, worker: &mut Worker) -> Result<(), J
     // Stopping a container thaws it, as in an update, and it may then have written to a file that
     // was already sent.
     if !pause.is_intact() {
-        return Err(failure("a container was started or unpaused during the pass"));
+        return Err(failure("a container was started or unpaused during the refresh"));
     }
 
     let volume = operation.name();
     let duration = start.elapsed();
     if duration > MIN_FREEZE_TIMEOUT {
-        tracing::warn!(volume, ?duration, "long pause for a standby pass; use XFS or Btrfs");
+        tracing::warn!(volume, ?duration, "long pause for a standby refresh; use XFS or Btrfs");
     } else {
         tracing::debug!(volume, ?duration, "captured volume");
     }
@@ -182,8 +186,8 @@ pub async fn fail_over(operation: &Operation) -> Result<(), JobError> {
 
     let invalid = |state| {
         failure(format!(
-            "the standby copy on node {} {state}: wait for node {} and its next pass, or restore a \
-             backup",
+            "the standby copy on node {} {state}: wait for node {} and its next refresh, or \
+             restore a backup",
             standby.hostname, operation.volume.hostname
         ))
     };
@@ -195,7 +199,7 @@ pub async fn fail_over(operation: &Operation) -> Result<(), JobError> {
     // This reads the whole copy, but the lease of the old task has to expire in the meantime
     // anyway.
     if checksum(operation, &dir).await? != record.checksum {
-        return Err(invalid("is corrupt, because its files have changed since the last pass"));
+        return Err(invalid("is corrupt, because its files have changed since the last refresh"));
     }
 
     check_disk_space(dir, &standby.hostname).await?;

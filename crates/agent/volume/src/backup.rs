@@ -6,7 +6,7 @@
 //!
 //! - `restic`: running the program.
 //! - `create`, `forget`, `restore` and `snapshot`: the jobs.
-//! - `upload`: the passes of a backup, and the files that restic need not read again.
+//! - `upload`: the rounds of a backup, and the files that restic need not read again.
 //! - `retention`: selecting the expired snapshots. `order`: their order despite wrong clocks.
 //! - `shrink`: recognizing suspiciously small backups.
 //! - `owner`: recognizing the snapshots of other clusters.

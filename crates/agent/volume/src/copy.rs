@@ -1,8 +1,8 @@
 //! Exact copies of a directory tree: over a byte stream while the tree is in use, or locally with
 //! reflinks.
 //!
-//! A transfer is a series of passes over the tree (see [`protocol`]). Live passes run while the
-//! source changes, so their result is approximate. The final pass runs after all writers have
+//! A transfer is a series of rounds over the tree (see [`protocol`]). Live rounds run while the
+//! source changes, so their result is approximate. The final round runs after all writers have
 //! stopped and is exact. The receiver stores nothing but the copy itself: a new transfer compares
 //! the contents of whatever the destination holds.
 //!
@@ -33,7 +33,7 @@ use rustix::fs::{FileType, Statx};
 
 use self::root::Root;
 use self::sender::Writers;
-use self::walk::{Step, Walk};
+use self::walk::{Liveness, Step, Walk};
 use crate::control::Control;
 use crate::job::JobError;
 
@@ -53,8 +53,7 @@ pub(crate) fn for_each_file(
     dir: &Path,
     mut visit: impl FnMut(&Path, &Statx),
 ) -> Result<(), JobError> {
-    let is_live = true;
-    let mut walk = Walk::new(&Root::new(dir)?, is_live)?;
+    let mut walk = Walk::new(&Root::new(dir)?, Liveness::Live)?;
     while let Some(step) = walk.next_step()? {
         if let Step::Entry(path, stat) = step
             && metadata::file_type(&stat) == FileType::RegularFile

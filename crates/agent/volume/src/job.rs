@@ -47,7 +47,7 @@ pub enum Job {
         hostname: String,
         /// Stored as the tag `consistency=VALUE`.
         consistency: String,
-        passes: Passes,
+        rounds: Rounds,
         /// Whether the snapshot is regular even if it is much smaller than the previous one.
         accept_shrink: bool,
     },
@@ -96,7 +96,7 @@ impl Job {
 
 /// Number of times that a backup reads its source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Passes {
+pub enum Rounds {
     /// The source is already consistent.
     One,
     /// The source is in use. The job uploads it, emits [`Event::Converged`], and uploads the
@@ -216,7 +216,8 @@ pub enum Event {
         total_bytes: u64,
     },
     /// The destination of a [`Job::Receive`] is on disk and differs from the source only by recent
-    /// changes, a [`Job::Reflink`] is ready to start, or a [`Job::Backup`] is ready for its final pass.
+    /// changes, a [`Job::Reflink`] is ready to start, or a [`Job::Backup`] is ready for its final
+    /// round.
     Converged,
     /// A [`Job::Capture`] has finished reading its source.
     Captured,

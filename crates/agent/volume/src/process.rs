@@ -200,8 +200,8 @@ fn run(job: Job, control: &Control) -> Result<Vec<Snapshot>, JobError> {
         }
 
         Job::Prepare { repository } => backup::prepare(&repository).map(|()| Vec::new()),
-        Job::Backup { repository, source: _, hostname, consistency, passes, accept_shrink } => {
-            let options = backup::CreateOptions { hostname, consistency, passes, accept_shrink };
+        Job::Backup { repository, source: _, hostname, consistency, rounds, accept_shrink } => {
+            let options = backup::CreateOptions { hostname, consistency, rounds, accept_shrink };
             Ok(vec![backup::create(&repository, &options, control)?])
         }
         Job::Forget { repository, retention, protected_id, now } => {

@@ -1,6 +1,8 @@
 //! Network information embedded in services and tasks. The store holds plain addresses and network
 //! IDs, whereas Docker reports addresses in CIDR notation and embeds the full network in each task
 //! attachment.
+//!
+//! In Docker: <https://github.com/moby/moby/blob/v28.5.2/daemon/cluster/convert/network.go>.
 
 use std::collections::HashMap;
 

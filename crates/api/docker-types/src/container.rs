@@ -34,8 +34,8 @@ pub struct CreateRequest {
 }
 
 /// Networks that a new container is connected to.
-#[derive(Debug, Clone, Default, Serialize)]
-#[serde(rename_all = "PascalCase")]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
 pub struct NetworkingConfig {
     /// Endpoints by network name or ID.
     pub endpoints_config: BTreeMap<String, EndpointSettings>,
@@ -83,6 +83,14 @@ objects! {
         host_config: SummaryHostConfig,
         network_settings: SummaryNetworkSettings,
         mounts: Vec<MountPoint>,
+        /// Since API version 1.52.
+        health: Option<HealthSummary> [omitempty],
+    }
+
+    /// The health of a container in a list. The status is `none` without a health check.
+    pub struct HealthSummary {
+        status: String,
+        failing_streak: u32,
     }
 }
 

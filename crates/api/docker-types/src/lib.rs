@@ -3,6 +3,8 @@
 //!
 //! Serialization follows Go: an `Option` is `null` or omitted as in Docker, and a `()` field is
 //! always `null`.
+//!
+//! In Docker: <https://github.com/moby/moby/blob/v28.5.2/api/swagger.yaml>.
 #![forbid(unsafe_code)]
 
 pub mod attachment;
@@ -24,6 +26,7 @@ pub mod response;
 pub mod secret;
 pub mod service;
 pub mod spec;
+pub mod submitted;
 pub mod support;
 pub mod system;
 pub mod task;

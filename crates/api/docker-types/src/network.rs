@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use swarm_api::Network;
 
 pub use members::{Members, NetworkEndpoint, NetworkService, NetworkTask, Peer, containers, peers};
-pub use paths::{Mtu, NetworkPath, PathProbe, Tunnel};
+pub use paths::{FastPath, Mtu, NetworkPath, PathProbe, Tunnel};
 pub use requests::{
     NetworkConnect, NetworkCreate, NetworkCreated, NetworkDisconnect, NetworksPruned,
 };
@@ -99,6 +99,13 @@ pub struct IpamConfig {
     pub auxiliary_addresses: BTreeMap<String, String>,
 }
 
+impl From<swarm_api::IpamConfig> for IpamConfig {
+    fn from(config: swarm_api::IpamConfig) -> Self {
+        let swarm_api::IpamConfig { subnet, ip_range, gateway, reserved } = config;
+        Self { subnet, ip_range, gateway, auxiliary_addresses: reserved }
+    }
+}
+
 impl From<&Network> for NetworkInspect {
     fn from(network: &Network) -> Self {
         let spec = network.spec.clone().unwrap_or_default();
@@ -107,7 +114,7 @@ impl From<&Network> for NetworkInspect {
         // As in Docker, config-only networks share their driver with the `none` network.
         let is_config_only = spec.driver == "null" && annotations.name != "none";
         let has_ipam = is_config_only || !matches!(spec.driver.as_str(), "host" | "null");
-        let config = has_ipam.then(|| ipam_configs(network));
+        let config = has_ipam.then(|| reported_ipam_configs(network));
 
         let mut ipam_options = crate::non_empty(spec.ipam_options);
         if network.scope() == "swarm"
@@ -158,6 +165,17 @@ impl NetworkInspect {
             services: Some(members::services(network, members)),
             ..network.into()
         }
+    }
+}
+
+/// Returns `IPAM.Config`. The spec of a node-local network has its requested subnets as they were
+/// written, and those that the node has chosen.
+fn reported_ipam_configs(network: &Network) -> Vec<IpamConfig> {
+    match &network.spec {
+        Some(spec) if network.scope() == "local" && !spec.ipam.is_empty() => {
+            spec.ipam.iter().cloned().map(IpamConfig::from).collect()
+        }
+        _ => ipam_configs(network),
     }
 }
 

@@ -70,6 +70,7 @@ objects! {
         version: String as "EngineVersion",
         labels: StringMap [omitempty],
         plugins: Vec<Plugin> [omitempty],
+        runtimes: Vec<String> [omitempty],
     }
 
     /// A driver that an engine provides.

@@ -52,6 +52,9 @@ pub struct ErrorDetail {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub code: Option<i32>,
     pub message: String,
+    /// Whether the same request may succeed later. An extension of the Engine API.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub temporary: bool,
 }
 
 objects! {
@@ -79,7 +82,15 @@ impl ProgressMessage {
     /// Creates the last message of a failed operation.
     pub fn error(message: String, code: Option<i32>) -> Self {
         let error = Some(message.clone());
-        Self { error, error_detail: Some(ErrorDetail { code, message }), ..Self::default() }
+        let detail = ErrorDetail { code, message, temporary: false };
+        Self { error, error_detail: Some(detail), ..Self::default() }
+    }
+
+    /// Creates the final message of an operation that may succeed later.
+    pub fn temporary_error(message: String) -> Self {
+        let error = Some(message.clone());
+        let detail = ErrorDetail { code: None, message, temporary: true };
+        Self { error, error_detail: Some(detail), ..Self::default() }
     }
 }
 

@@ -56,6 +56,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::config::ConfigSpec;
     use crate::wire::decode::decode;
 
     fn parse(json: serde_json::Value) -> Result<api::SecretSpec> {
@@ -67,6 +68,31 @@ mod tests {
         let spec = parse(json!({"name": "key", "data": "aGk="})).unwrap();
         assert_eq!(spec.data, b"hi");
         assert_eq!(json!(SecretSpec::from_api(&spec)), json!({"Name": "key", "Labels": {}}));
+    }
+
+    fn read_back<T>(request: &serde_json::Value) -> serde_json::Value
+    where
+        T: Mirror + serde::Serialize + serde::de::DeserializeOwned,
+    {
+        json!(T::from_api(&decode::<T>(request.clone()).unwrap().into_api().unwrap()))
+    }
+
+    #[test]
+    fn secrets_and_configs_read_back_as_absent_zero_and_another_value() {
+        // Each field with its zero value, the response to absence or zero, and another value.
+        for (key, zero, unset, other) in [
+            ("Name", json!(""), json!(""), json!("key")),
+            ("Labels", json!({}), json!({}), json!({"a": ""})),
+            ("Templating", json!({}), json!(null), json!({"Name": "golang"})),
+        ] {
+            for (request, expected) in
+                [(json!({}), &unset), (json!({key: zero}), &unset), (json!({key: other}), &other)]
+            {
+                assert_eq!(read_back::<SecretSpec>(&request)[key], *expected, "{request}");
+                assert_eq!(read_back::<ConfigSpec>(&request)[key], *expected, "{request}");
+            }
+        }
+        assert_eq!(read_back::<ConfigSpec>(&json!({"Data": "aGk="}))["Data"], "aGk=");
     }
 
     #[test]

@@ -197,7 +197,7 @@ fn update_status(status: &api::UpdateStatus) -> UpdateStatus {
     }
 }
 
-fn response_spec(spec: &api::ServiceSpec) -> ServiceSpec {
+pub(crate) fn response_spec(spec: &api::ServiceSpec) -> ServiceSpec {
     let mut spec = ServiceSpec::from_api(spec);
     if let Some(task) = &mut spec.task_template {
         task.copy_swap_to_resources();

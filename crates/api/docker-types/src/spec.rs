@@ -1,5 +1,7 @@
 //! Service spec JSON. Fields are omitted or included exactly as in Docker, and every Docker field
 //! is either converted or rejected with an error that names it.
+//!
+//! In Docker: <https://github.com/moby/moby/blob/v28.5.2/daemon/cluster/convert/service.go>.
 
 pub mod container;
 pub mod endpoint;

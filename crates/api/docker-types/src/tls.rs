@@ -1,5 +1,7 @@
 //! Docker's `TLSInfo`: the trusted root CAs and the certificate issuer of a cluster or node. During
 //! root CA rotation, Docker clients compare the two to report progress.
+//!
+//! In Docker: <https://github.com/moby/moby/blob/v28.5.2/api/types/swarm/common.go>.
 
 use swarm_api::{NodeTlsInfo, RootCa};
 

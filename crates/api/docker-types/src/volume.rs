@@ -14,11 +14,11 @@ pub struct Volume {
     /// Creation time in RFC 3339 format.
     pub created_at: String,
     pub driver: String,
-    /// Null if the volume has no labels.
+    /// Null if the volume was created without the field.
     pub labels: Option<BTreeMap<String, String>>,
     pub mountpoint: String,
     pub name: String,
-    /// Null if the volume has no driver options.
+    /// Null if the volume was created without `DriverOpts`.
     pub options: Option<BTreeMap<String, String>>,
     pub scope: String,
     /// Details in a format that the volume's plugin defines. Set only when the volume is inspected.
@@ -54,7 +54,9 @@ pub struct VolumeCreate {
     /// Empty for an anonymous volume.
     pub name: String,
     pub driver: String,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub driver_opts: BTreeMap<String, String>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
 }
 

@@ -52,6 +52,9 @@ pub enum ParseErrorKind {
     #[error("invalid ONBUILD trigger: {0}")]
     InvalidTrigger(String),
 
+    #[error("lint violation found for rules: {name}: {remedy}, or add skip={name} to '# check='")]
+    FailedCheck { name: &'static str, remedy: &'static str },
+
     #[error("target stage \"{0}\" could not be found")]
     TargetNotFound(String),
     #[error("base name ({0}) should not be blank")]

@@ -17,6 +17,8 @@ const CONTEXT_LINES: usize = 3;
 pub struct Dockerfile {
     /// Escape character.
     pub escape: char,
+    /// Value of the `check` directive, such as `error=true`.
+    pub check: Option<String>,
     /// Global `ARG` declarations, available in `FROM`. A stage can import one by redeclaring its
     /// name.
     pub arguments: Vec<Argument>,
@@ -52,12 +54,12 @@ pub struct Step {
 impl Dockerfile {
     /// Parses a Dockerfile.
     pub fn parse(text: &str) -> Result<Self, ParseError> {
-        let lines::Lines { escape, lines } = lines::parse(text)?;
+        let lines::Lines { escape, check, lines } = lines::parse(text)?;
         if let Some(line) = lines.get(MAX_STEPS) {
             return Err(ParseError::new(line.line_range.0, ParseErrorKind::TooManySteps));
         }
 
-        let mut file = Self { escape, arguments: Vec::new(), stages: Vec::new() };
+        let mut file = Self { escape, check, arguments: Vec::new(), stages: Vec::new() };
         for line in &lines {
             let number = line.line_range.0;
             let (keyword, rest) = parse::split_keyword(&line.text);
@@ -144,7 +146,7 @@ fn parse_stage(line: &Line, arguments: &str, escape: char) -> Result<Stage, Inst
 
 fn parse_stage_name(name: &str) -> Result<String, InstructionError> {
     let name = name.to_ascii_lowercase();
-    if name == "scratch" || name == "context" {
+    if name == "scratch" {
         return Err(InstructionError::ReservedStageName(name));
     }
 

@@ -6,6 +6,7 @@
 //! the build.
 #![forbid(unsafe_code)]
 
+mod check;
 mod error;
 mod expand;
 mod file;
@@ -19,12 +20,13 @@ mod plan;
 #[cfg(test)]
 mod properties;
 
+pub use check::check;
 pub use error::{ParseError, ParseErrorKind};
 pub use expand::{Budget, ExpandError, Lookup, expand};
 pub use file::{Dockerfile, Stage, Step, excerpt, parse_trigger};
 pub use glob::{Glob, GlobError};
 pub use ignore::{Ignore, IgnoreError};
 pub use instruction::{Argument, Command, CopySpec, Healthcheck, Instruction, Run, Source};
-pub use lines::Heredoc;
+pub use lines::{Heredoc, is_supported_frontend};
 pub use parse::InstructionError;
 pub use plan::{Base, Plan, PlannedStage};

@@ -36,6 +36,8 @@ pub struct Heredoc {
 pub struct Lines {
     /// Escape character, also used for line continuation.
     pub escape: char,
+    /// Value of the `check` directive.
+    pub check: Option<String>,
     pub lines: Vec<Line>,
 }
 
@@ -45,7 +47,7 @@ pub fn parse(text: &str) -> Result<Lines, ParseError> {
         return Err(ParseError::new(1, ParseErrorKind::FileTooLarge));
     }
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
-    let escape = parse_directives(text)?;
+    let (escape, check) = parse_directives(text)?;
 
     let mut input = text.lines().enumerate();
     let mut lines = Vec::new();
@@ -85,7 +87,7 @@ pub fn parse(text: &str) -> Result<Lines, ParseError> {
         let text = text.trim_end().to_owned();
         lines.push(Line { line_range: (index + 1, last_index + 1), text, heredocs });
     }
-    Ok(Lines { escape, lines })
+    Ok(Lines { escape, check, lines })
 }
 
 /// Strips the line ending or continuation character. Also returns whether the line is continued.
@@ -98,11 +100,14 @@ fn strip_continuation(line: &str, escape: char) -> (String, bool) {
     }
 }
 
-/// Parses the leading `# NAME=VALUE` parser directives and returns the escape character.
-fn parse_directives(text: &str) -> Result<char, ParseError> {
+/// Parses the leading `# NAME=VALUE` parser directives. Returns the escape character and the value
+/// of `check`.
+fn parse_directives(text: &str) -> Result<(char, Option<String>), ParseError> {
     let mut seen: Vec<String> = Vec::new();
     let mut escape = '\\';
-    for (index, line) in text.lines().enumerate() {
+    let mut check = None;
+    let has_shebang = text.starts_with("#!");
+    for (index, line) in text.lines().enumerate().skip(usize::from(has_shebang)) {
         let directive = line.trim().strip_prefix('#').and_then(|rest| rest.split_once('='));
         let Some((name, value)) = directive else { break };
         let name = name.trim().to_ascii_lowercase();
@@ -122,21 +127,23 @@ fn parse_directives(text: &str) -> Result<char, ParseError> {
                 let kind = ParseErrorKind::UnsupportedFrontend(value.to_owned());
                 return Err(ParseError::new(index + 1, kind));
             }
-            "syntax" | "check" => {}
+            "syntax" => {}
+            "check" => check = Some(value.to_owned()),
             // An unknown directive is a comment and terminates directive parsing.
             _ => break,
         }
 
         seen.push(name);
     }
-    Ok(escape)
+    Ok((escape, check))
 }
 
-/// Returns whether `image` is any version of the standard Dockerfile frontend.
-fn is_supported_frontend(image: &str) -> bool {
-    let name = image.strip_prefix("docker.io/").unwrap_or(image);
-    let name = name.split(['@', ':']).next().unwrap_or_default();
-    ["docker/dockerfile", "docker/dockerfile-upstream"].contains(&name)
+/// Returns whether `image` is any version of the standard Dockerfile frontend, in any registry. An
+/// example is `mirror.example:5000/hub/docker/dockerfile:1`.
+pub fn is_supported_frontend(image: &str) -> bool {
+    let mut names = image.split('@').next().unwrap_or_default().rsplit('/');
+    let name = names.next().and_then(|name| name.split(':').next());
+    matches!(name, Some("dockerfile" | "dockerfile-upstream")) && names.next() == Some("docker")
 }
 
 /// Returns the heredocs that an instruction opens, with empty content.
@@ -150,14 +157,35 @@ fn find_heredocs(text: &str, escape: char) -> Vec<Heredoc> {
     if !["RUN", "COPY", "ADD"].contains(&keyword.as_str()) {
         return Vec::new();
     }
-    tokens.filter_map(|token| parse_heredoc_marker(&token)).take(MAX_HEREDOCS + 1).collect()
+
+    let mut heredocs = Vec::new();
+    let mut previous = String::new();
+    for token in tokens {
+        let is_operator = previous.trim_start_matches(|ch: char| ch.is_ascii_digit()) == "<<";
+        if is_operator && is_delimiter(&token) {
+            heredocs.extend(parse_heredoc_marker(&format!("{previous} {token}")));
+        } else {
+            heredocs.extend(parse_heredoc_marker(&token));
+        }
+
+        if heredocs.len() > MAX_HEREDOCS {
+            break;
+        }
+        previous = token;
+    }
+    heredocs
 }
 
-/// Parses an opening marker such as `<<EOF`, `<<-'EOF'` or `3<<EOF`.
+/// Returns whether the word after `<< ` is a name, unlike that in `$((1 << 20))`.
+fn is_delimiter(word: &str) -> bool {
+    !word.starts_with(|ch: char| ch.is_ascii_digit()) && !word.contains([')', '$'])
+}
+
+/// Parses an opening marker such as `<<EOF`, `<< EOF`, `<<-'EOF'` or `3<<EOF`.
 fn parse_heredoc_marker(token: &str) -> Option<Heredoc> {
     let rest = token.trim_start_matches(|ch: char| ch.is_ascii_digit());
     let quoted = rest.strip_prefix("<<")?;
-    let quoted = quoted.strip_prefix('-').unwrap_or(quoted);
+    let quoted = quoted.strip_prefix('-').unwrap_or(quoted).trim_start();
     let delimiter: String = quoted.chars().filter(|ch| !['"', '\'', '\\'].contains(ch)).collect();
 
     let is_valid = !delimiter.is_empty() && !delimiter.contains('<');
@@ -206,6 +234,15 @@ mod tests {
     }
 
     #[test]
+    fn space_may_precede_the_delimiter_of_a_heredoc() {
+        let lines = parse("RUN cat << 'A' > x\n$a\nA\nRUN echo $((1 << 20)) $((1 << n))").unwrap();
+        let heredoc = &lines.lines[0].heredocs[0];
+
+        assert_eq!((heredoc.content.as_str(), heredoc.expands_variables), ("$a\n", false));
+        assert!(lines.lines[1].heredocs.is_empty());
+    }
+
+    #[test]
     fn attaches_heredocs_to_their_instruction() {
         let file = "RUN cat <<A >x && cat <<-'B'\n$a\nA\n\t#b\n\tB\nCMD <<x";
         let lines = parse(file).unwrap().lines;
@@ -225,9 +262,11 @@ mod tests {
     #[test]
     fn validates_leading_parser_directives() {
         assert!(parse("# syntax=docker/dockerfile:1.7-labs\nFROM a").is_ok());
+        assert!(parse("# syntax=mirror.example:5000/hub/docker/dockerfile:1\nFROM a").is_ok());
         assert!(parse("# comment\n# syntax=other/x\nFROM a").is_ok());
         for (file, expected) in [
             ("# syntax=other/x\nFROM a", "other/x is not supported"),
+            ("#!/bin/build\n# syntax=other/x\nFROM a", "other/x is not supported"),
             ("# escape=x\nFROM a", "invalid escape"),
             ("# escape=`\n# escape=`\n", "only one escape"),
         ] {

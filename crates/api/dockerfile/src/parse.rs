@@ -11,6 +11,8 @@ use crate::lines::{Heredoc, Line};
 const MAX_FLAGS: usize = 1000;
 /// Flags that can be specified more than once.
 const REPEATABLE_FLAGS: [&str; 2] = ["mount", "exclude"];
+/// Flags whose quotes are removed later, when their variables are expanded.
+const EXPANDED_FLAGS: [&str; 6] = ["checksum", "chmod", "chown", "exclude", "mount", "platform"];
 /// Maximum number of arguments per instruction.
 const MAX_ARGS: usize = 100_000;
 
@@ -57,6 +59,8 @@ pub enum InstructionError {
 
     #[error("{keyword} requires at least two arguments, but only one was provided")]
     MissingTarget { keyword: String },
+    #[error("{keyword} cannot accept a heredoc as a destination")]
+    HeredocTarget { keyword: String },
     #[error(
         "variable expansion is not supported for --from, define a new stage with FROM using ARG \
          from global scope as a workaround"
@@ -108,7 +112,7 @@ pub fn instruction(line: &Line, escape: char) -> Result<Instruction> {
         "EXPOSE" => parser.split_args(parser.required(rest)?).map(Instruction::Expose),
         "LABEL" => parser.parse_pairs(parser.required(rest)?).map(Instruction::Label),
         "MAINTAINER" => Ok(Instruction::Maintainer(parser.required(rest)?.to_owned())),
-        "ONBUILD" => parse_onbuild(parser.required(rest)?),
+        "ONBUILD" => parse_onbuild(parser.required(rest)?, &line.heredocs),
         "SHELL" => match parse_json_array(rest)? {
             Some(args) if !args.is_empty() => Ok(Instruction::Shell(args)),
             _ => Err(InstructionError::ShellNotJson),
@@ -133,12 +137,17 @@ pub fn split_keyword(text: &str) -> (String, &str) {
     (name.to_ascii_uppercase(), rest.trim())
 }
 
-fn parse_onbuild(text: &str) -> Result<Instruction> {
+fn parse_onbuild(text: &str, heredocs: &[Heredoc]) -> Result<Instruction> {
+    let mut trigger = text.to_owned();
+    for heredoc in heredocs {
+        trigger += &format!("\n{}{}", heredoc.content, heredoc.delimiter);
+    }
+
     let (keyword, _) = split_keyword(text);
     match keyword.as_str() {
         "ONBUILD" => Err(InstructionError::ChainedOnbuild),
         "FROM" | "MAINTAINER" => Err(InstructionError::ForbiddenTrigger { keyword }),
-        _ => Ok(Instruction::Onbuild(text.to_owned())),
+        _ => Ok(Instruction::Onbuild(trigger)),
     }
 }
 
@@ -183,7 +192,7 @@ impl Flags {
 
     /// Removes and parses a boolean flag. A flag without a value is true.
     fn take_bool(&mut self, name: &'static str) -> Result<Option<bool>> {
-        match self.take(name).as_deref() {
+        match self.take(name).map(|value| value.to_lowercase()).as_deref() {
             None => Ok(None),
             Some("" | "true" | "1") => Ok(Some(true)),
             Some("false" | "0") => Ok(Some(false)),
@@ -299,6 +308,10 @@ impl Parser<'_> {
             return Err(InstructionError::MissingTarget { keyword: self.keyword.to_owned() });
         };
 
+        if heredocs.iter().any(|heredoc| heredoc.marker == *target) {
+            return Err(InstructionError::HeredocTarget { keyword: self.keyword.to_owned() });
+        }
+
         let mut sources = Vec::new();
         for path in source_paths {
             match heredocs.iter().find(|heredoc| heredoc.marker == *path) {
@@ -328,7 +341,7 @@ impl Parser<'_> {
             return Ok(Instruction::Add(copy));
         }
 
-        copy.from = flags.take("from");
+        copy.from = flags.take("from").filter(|from| !from.is_empty());
         copy.parents = flags.take_bool("parents")?.unwrap_or(false);
         if copy.from.as_ref().is_some_and(|from| from.contains('$')) {
             return Err(InstructionError::VariableInFrom);
@@ -380,6 +393,9 @@ impl Parser<'_> {
         flags.ensure_empty(self.keyword)?;
 
         let command = parse_command(command)?;
+        if command == Command::Exec(Vec::new()) {
+            return Err(InstructionError::MissingHealthcheckCommand);
+        }
         Ok(Instruction::Healthcheck(Some(Healthcheck {
             command,
             interval,
@@ -411,7 +427,12 @@ pub fn split_flags(text: &str, escape: char) -> Result<(Flags, &str)> {
             return Err(InstructionError::DuplicateFlag(name.to_owned()));
         }
 
-        flags.push((name.to_owned(), value.to_owned()));
+        let value = if EXPANDED_FLAGS.contains(&name) {
+            value.to_owned()
+        } else {
+            value.replace(['"', '\''], "")
+        };
+        flags.push((name.to_owned(), value));
         rest = tokens.rest();
     }
     Ok((Flags(flags), rest))
@@ -419,6 +440,10 @@ pub fn split_flags(text: &str, escape: char) -> Result<(Flags, &str)> {
 
 /// Parses a duration such as `1m30s` or `500ms`.
 fn parse_duration(text: &str) -> Option<Duration> {
+    if text == "0" {
+        return Some(Duration::ZERO);
+    }
+
     let mut total_seconds = 0.0;
     let mut rest = text;
     while !rest.is_empty() {

@@ -197,7 +197,8 @@ fn from_references(instruction: &Instruction) -> Vec<&str> {
         Instruction::Copy(copy) => copy.from.as_deref().into_iter().collect(),
         Instruction::Run(run) => {
             let options = run.mounts.iter().flat_map(|mount| mount.split(','));
-            options.filter_map(|option| option.trim().strip_prefix("from=")).collect()
+            let names = options.filter_map(|option| option.trim().strip_prefix("from="));
+            names.map(|name| name.trim_matches(['"', '\''])).collect()
         }
         _ => Vec::new(),
     }

@@ -3,6 +3,9 @@
 //!
 //! Registry client crates are not used for parsing because their errors do not identify the invalid
 //! component.
+//!
+//! In Docker:
+//! <https://github.com/moby/moby/blob/v28.5.2/vendor/github.com/distribution/reference/normalize.go>.
 #![forbid(unsafe_code)]
 
 use std::fmt;

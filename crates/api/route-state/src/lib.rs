@@ -180,10 +180,10 @@ fn auth_target_ids<'a>(
     ids
 }
 
-/// Starts a new spec version if the tasks of `before` must be replaced to join the ingress network,
-/// or to pass their ports to the ingress or take them back. Returns whether it did.
-pub fn replace_unattached_tasks(before: &Service, after: &mut Service) -> bool {
-    let must_attach = after.needs_ingress_network() && !before.needs_ingress_network();
+/// Starts a new spec version if the tasks of `before` must be replaced to pass their ports to the
+/// ingress, or to take them back. Returns whether it did.
+pub fn replace_tasks_for_ports(before: &Service, after: &mut Service) -> bool {
+    let must_attach = after.has_ingress_ports() && !before.has_ingress_ports();
     let has_other_ports = after.spec == before.spec && after.ports() != before.ports();
     if !(must_attach || has_other_ports) || after.spec_version != before.spec_version {
         return false;

@@ -38,6 +38,8 @@ fn main() -> Result<(), Box<dyn Error>> {
                 "UnlockRequest",
                 "UpdateClusterRequest",
                 "KeyFile",
+                "InvitationResponse",
+                "SignInRequest",
                 "UpdateSecretDataRequest",
                 "UpdateConfigDataRequest",
                 "EnableAcmeRequest",

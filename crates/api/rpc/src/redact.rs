@@ -8,9 +8,9 @@ use swarm_api::impl_opaque_debug;
 
 use crate::{
     EnableAcmeRequest, EngineChunk, GetRecoveryKeyResponse, GetUnlockKeyResponse,
-    IssueCertificateRequest, JoinRequest, KeyFile, RotateRootCaRequest, SetDnsProviderRequest,
-    UnlockRequest, UpdateClusterRequest, UpdateConfigDataRequest, UpdateSecretDataRequest,
-    VolumeChunk,
+    InvitationResponse, IssueCertificateRequest, JoinRequest, KeyFile, RotateRootCaRequest,
+    SetDnsProviderRequest, SignInRequest, UnlockRequest, UpdateClusterRequest,
+    UpdateConfigDataRequest, UpdateSecretDataRequest, VolumeChunk,
 };
 
 impl Debug for EngineChunk {
@@ -57,6 +57,8 @@ impl_opaque_debug!(
     UnlockRequest,
     UpdateClusterRequest,
     KeyFile,
+    InvitationResponse,
+    SignInRequest,
     UpdateSecretDataRequest,
     UpdateConfigDataRequest,
     EnableAcmeRequest,

@@ -1,5 +1,7 @@
 //! Key sequence that detaches the client from a running process. The default is Ctrl-P Ctrl-Q, as
 //! in Docker.
+//!
+//! In Docker: <https://github.com/moby/moby/blob/v28.5.2/vendor/github.com/moby/term/ascii.go>.
 
 /// Ctrl-P, Ctrl-Q.
 const DEFAULT_KEYS: [u8; 2] = [0x10, 0x11];

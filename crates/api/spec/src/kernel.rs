@@ -1,6 +1,8 @@
 //! Names of Linux capabilities, resource limits and signals. Managers reject unknown names, and
 //! nodes convert them to kernel values.
 
+use swarm_api::Ulimit;
+
 /// Capability names without the `CAP_` prefix.
 const CAPABILITIES: &[&str] = &[
     "AUDIT_CONTROL",
@@ -88,6 +90,15 @@ pub fn is_capability(name: &str) -> bool {
 /// Returns whether `name` is a resource limit such as `nofile`, ignoring case.
 pub fn is_ulimit(name: &str) -> bool {
     ULIMITS.contains(&name.to_ascii_lowercase().as_str())
+}
+
+/// Parses `NAME=SOFT[:HARD]`, such as `nofile=1024:4096`. The hard limit defaults to the soft
+/// limit, and -1 means unlimited. Checks only the syntax.
+pub fn parse_ulimit(text: &str) -> Option<Ulimit> {
+    let (name, limits) = text.split_once('=').filter(|(name, _)| !name.is_empty())?;
+    let (soft, hard) = limits.split_once(':').unwrap_or((limits, limits));
+    let parse = |limit: &str| limit.parse::<i64>().ok().filter(|limit| *limit >= -1);
+    Some(Ulimit { name: name.to_owned(), soft: parse(soft)?, hard: parse(hard)? })
 }
 
 /// Returns whether `text` is a signal number, a signal name or `RTMIN+n`. The check is

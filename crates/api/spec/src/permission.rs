@@ -110,9 +110,14 @@ pub fn service_needs(spec: &ServiceSpec) -> Vec<Need> {
 }
 
 /// Returns a description of the first setting in a task spec that gives access to the host, if any.
+///
+/// An external runtime counts, because its name does not tell whether it isolates the task.
 pub fn first_host_access(task: &TaskSpec) -> Option<String> {
     let mut needs = task_needs(task).into_iter();
-    needs.find(|need| need.permission.kind == PermissionKind::HostAccess).map(|need| need.setting)
+    match needs.find(|need| need.permission.kind == PermissionKind::HostAccess) {
+        Some(need) => Some(need.setting),
+        None => task.external_runtime().map(|name| format!("runtime {name}")),
+    }
 }
 
 /// Returns the first setting of a network that only an admin may create, change or remove.
@@ -213,12 +218,24 @@ fn task_needs(task: &TaskSpec) -> Vec<Need> {
         needs.extend(limits.iter().chain(reservations).filter_map(resources_need));
     }
 
-    // The tasks of a restricted stack never run in the host's user namespace.
-    if let Some(conflict) = userns::private_userns_conflict(task) {
+    // The tasks of a restricted stack need a private user namespace, or the runtime of its policy.
+    if let Some(conflict) = userns_conflict_of_options(task) {
         let setting = format!("the host's user namespace ({conflict})");
         needs.push(Need::new(PermissionKind::HostAccess, setting));
     }
     needs
+}
+
+/// Returns the reason, other than its runtime, that `task` needs the host's user namespace. The
+/// managers compare the runtime with that of the stack's policy.
+fn userns_conflict_of_options(task: &TaskSpec) -> Option<String> {
+    if task.external_runtime().is_none() {
+        return userns::private_userns_conflict(task);
+    }
+
+    let mut task = task.clone();
+    task.container.as_mut()?.runtime.clear();
+    userns::private_userns_conflict(&task)
 }
 
 fn interface_need(interface: &InterfaceConfig) -> Option<Need> {
@@ -232,6 +249,10 @@ fn resources_need(resources: &Resources) -> Option<Need> {
     // CPU and memory are bounded by the stack's quota.
     let Resources { nano_cpus: _, memory_bytes: _, pids, generic } = resources;
     for GenericResource { kind: _, count: _, names: _ } in generic {}
+
+    if *pids < 0 {
+        return Some(Need::new(PermissionKind::Limits, "an unlimited number of pids"));
+    }
     (*pids > MAX_PIDS).then(|| {
         Need::new(PermissionKind::Limits, format!("a pids limit of {pids} (above {MAX_PIDS})"))
     })

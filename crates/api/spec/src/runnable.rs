@@ -1,6 +1,8 @@
 //! Detects specs that SwarmKit accepts although no node can run them. Managers reject such a spec
 //! or warn about it, depending on the request, and the agent rejects its tasks before it does any
 //! work for them.
+//!
+//! In SwarmKit: <https://github.com/moby/swarmkit/blob/v2.1.2/manager/controlapi/service.go>.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -120,6 +122,8 @@ pub enum Unrunnable {
     #[error(transparent)]
     Name(#[from] NameError),
     #[error(transparent)]
+    Runtime(#[from] swarm_api::runtime::InvalidName),
+    #[error(transparent)]
     Template(#[from] TemplateError),
 }
 
@@ -136,6 +140,7 @@ pub fn check(task: &TaskSpec, ports: &[PortConfig]) -> Result<(), Unrunnable> {
         check_joined_network(task, container, ports)?;
     }
 
+    swarm_api::runtime::check_name(&container.runtime)?;
     check_process(container)?;
     check_env(&container.env)?;
     container.mounts.iter().try_for_each(check_mount_target)?;

@@ -11,9 +11,9 @@ use crate::{FollowSpec, duration, name};
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
 /// Longest time between polls.
 const MAX_INTERVAL: Duration = Duration::from_secs(7 * 24 * 3600);
-/// Maximum encoded size of a spec, including its certificates and variables.
+/// Maximum encoded size of a spec, including its certificates.
 const MAX_SPEC_BYTES: usize = 64 << 10;
-/// Maximum length of a path, profile or variable name.
+/// Maximum length of a path or profile.
 const MAX_NAME_BYTES: usize = 1024;
 /// Maximum number of paths or profiles.
 const MAX_ITEMS: usize = 32;
@@ -21,7 +21,7 @@ const MAX_ITEMS: usize = 32;
 /// Error for an invalid follow spec.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidFollow {
-    #[error("the options, variables and certificates exceed {MAX_SPEC_BYTES} bytes")]
+    #[error("the options and certificates exceed {MAX_SPEC_BYTES} bytes")]
     TooLarge,
     #[error(transparent)]
     Url(#[from] InvalidUrl),
@@ -62,8 +62,6 @@ pub enum InvalidFollow {
     Path(String),
     #[error("invalid profile {0:?}: expected a name")]
     Profile(String),
-    #[error("invalid variable {0:?}: expected NAME=VALUE")]
-    Variable(String),
 }
 
 impl FollowSpec {
@@ -136,11 +134,6 @@ impl FollowSpec {
         }
         if let Some(profile) = self.profiles.iter().find(|profile| !is_plain(profile)) {
             return Err(InvalidFollow::Profile(profile.clone()));
-        }
-        for (name, value) in &self.env {
-            if !is_plain(name) || name.contains(['=', ' ']) || value.contains('\0') {
-                return Err(InvalidFollow::Variable(name.clone()));
-            }
         }
         Ok(())
     }

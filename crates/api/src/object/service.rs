@@ -100,6 +100,11 @@ impl Service {
         self.spec.as_ref()?.task.as_ref()
     }
 
+    /// Returns the container spec.
+    pub fn container(&self) -> Option<&ContainerSpec> {
+        self.spec.as_ref()?.container()
+    }
+
     /// Returns the service mode, defaulting to one replica.
     pub fn mode(&self) -> Mode {
         self.spec.as_ref().map_or_else(|| ServiceSpec::default().mode(), ServiceSpec::mode)

@@ -1,11 +1,33 @@
 //! Accessors for stacks and their revisions.
 
-use crate::generated::{ContainerSpec, Stack, StackManifest};
+use std::collections::BTreeMap;
+
+use crate::generated::{ContainerSpec, Stack, StackManifest, VariableChanges};
 
 impl Stack {
     /// Returns the number of the latest revision, or 0 if there is none.
     pub fn latest_revision(&self) -> u64 {
         self.revisions.last().map_or(0, |revision| revision.number)
+    }
+
+    /// Returns the values of the variables by name.
+    pub fn variable_values(&self) -> BTreeMap<String, String> {
+        self.variables.clone().unwrap_or_default().values
+    }
+}
+
+impl VariableChanges {
+    /// Returns whether no variable is set or removed.
+    pub fn is_empty(&self) -> bool {
+        self.set.is_empty() && self.remove.is_empty()
+    }
+
+    /// Applies the changes to `values`.
+    pub fn apply_to(&self, values: &mut BTreeMap<String, String>) {
+        for name in &self.remove {
+            values.remove(name);
+        }
+        values.extend(self.set.clone());
     }
 }
 

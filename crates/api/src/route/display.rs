@@ -100,6 +100,7 @@ impl RouteState {
             Self::Sleeping => "sleeping",
             Self::Maintenance => "maintenance",
             Self::Disabled => "disabled",
+            Self::PortClosed => "port closed",
         }
     }
 }

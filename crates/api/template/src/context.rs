@@ -1,4 +1,6 @@
 //! The data and the functions that SwarmKit provides to the templates of a task.
+//!
+//! In SwarmKit: <https://github.com/moby/swarmkit/blob/v2.1.2/template/context.go>.
 
 use std::collections::BTreeMap;
 

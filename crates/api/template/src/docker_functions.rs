@@ -1,4 +1,6 @@
 //! Docker's template functions for `--format` and log tags.
+//!
+//! In Docker: <https://github.com/moby/moby/blob/v28.5.2/daemon/logger/templates/templates.go>.
 
 use serde_json::Value as Json;
 

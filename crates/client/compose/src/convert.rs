@@ -168,7 +168,7 @@ pub fn scoped_name(stack: &str, key: &str, explicit_name: Option<&str>) -> Strin
 
 /// Returns the cluster name of a stack's service. A key such as `laravel.test` is not a DNS label,
 /// so its dots are replaced; the key remains a network alias.
-fn service_name(stack: &str, key: &str) -> String {
+pub fn service_name(stack: &str, key: &str) -> String {
     scoped_name(stack, &key.replace('.', "-"), None)
 }
 

@@ -38,6 +38,7 @@ mod yaml;
 
 pub mod env_file;
 pub mod interpolate;
+pub mod settings;
 pub mod volume;
 
 #[cfg(target_os = "linux")]

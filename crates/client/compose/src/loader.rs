@@ -128,7 +128,7 @@ impl State {
                 } else {
                     "<stdin>".to_owned()
                 };
-                let file = ComposeFile { name, text: text.clone(), referenced: false };
+                let file = ComposeFile { name, text: text.clone(), ..ComposeFile::default() };
                 self.parse(context.resolve_path(&file.name), file.name.as_str().into(), file)
             }
             Source::File(given) => {
@@ -136,7 +136,7 @@ impl State {
                 let text = text.map_err(|error| discovery::read_error(given, &error))?;
                 let path = files::from_working_dir(&*context.access, given)?;
                 let name = to_posix(&path::relative(&context.base_dir, &path)).into_owned();
-                let file = ComposeFile { name, text, referenced: false };
+                let file = ComposeFile { name, text, ..ComposeFile::default() };
                 self.parse(path, given.display().to_string().into(), file)
             }
         }
@@ -289,7 +289,12 @@ impl Loader<'_> {
         let text = self.settings.context.read_text(&path);
         let text = text.map_err(|error| self.read_error(file, reference, &error))?;
 
-        let source = ComposeFile { name: to_posix(file).into_owned(), text, referenced: true };
+        let source = ComposeFile {
+            name: to_posix(file).into_owned(),
+            text,
+            referenced: true,
+            ..ComposeFile::default()
+        };
         let name = self.display_path(file).display().to_string();
         self.state.parse(path, name.into(), source)
     }

@@ -175,8 +175,11 @@ fn build_to_map(view: &View<'_>, _: &mut Normalizer<'_>) -> Result<Option<Value>
     Ok(view.node.scalar().map(|_| wrap_in_map(view.node, "context").value))
 }
 
-/// `a` becomes `[a]`.
+/// `a` becomes `[a]`, and `""` becomes `[]`.
 fn scalar_to_list(view: &View<'_>, _: &mut Normalizer<'_>) -> Result<Option<Value>, Diagnostic> {
+    if view.node.scalar() == Some("") {
+        return Ok(Some(Value::List(Vec::new())));
+    }
     Ok(view.node.scalar().map(|text| Value::List(vec![Node::quoted(text, &view.node.position)])))
 }
 

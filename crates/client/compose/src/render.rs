@@ -141,7 +141,8 @@ fn write_leaf(node: &Node, out: &mut String) {
     out.push('\n');
 }
 
-fn format_scalar(scalar: &Scalar) -> String {
+/// Formats a scalar for a block, with double quotes if it needs them.
+pub fn format_scalar(scalar: &Scalar) -> String {
     let text = &scalar.text;
     if !scalar.quoted && text.parse::<f64>().is_ok() {
         return text.clone();

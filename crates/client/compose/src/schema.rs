@@ -152,7 +152,10 @@ const TOP_LEVEL_KEYS: &[Key] = &[
         "a cron expression or `off`; by default, scheduled backups are verified weekly",
     ),
     supported_with_note("volumes.*.x-standby", "see [standby copies](how-to/standby.md)"),
-    supported_with_note("volumes.*.x-standby.every", "the time between passes; the default is 1m"),
+    supported_with_note(
+        "volumes.*.x-standby.every",
+        "the time between refreshes; the default is 1m",
+    ),
     supported_with_note("volumes.*.x-standby.failover", "`manual` (the default) or `auto`"),
     supported_with_note(
         "volumes.*.x-standby.max-loss",

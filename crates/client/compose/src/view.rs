@@ -23,14 +23,26 @@ impl<'a> View<'a> {
         Self { node, path: path.into() }
     }
 
-    /// Returns the value for `key`. A null value is treated as absent.
+    /// Returns the value for an optional `key`. Null and the empty string count as unset, as in
+    /// `platform: ${PLATFORM:-}`.
+    ///
+    /// Extension keys keep an empty string, and reject it where it is invalid. An unset variable
+    /// must not remove a route's password or a volume's backups.
     pub fn get(&self, key: &str) -> Option<Self> {
+        let value = self.get_even_if_empty(key)?;
+        let is_unset = value.node.scalar() == Some("")
+            && !value.path.split('.').any(|part| part.starts_with("x-"));
+        (!is_unset).then_some(value)
+    }
+
+    /// Returns the value for `key`, unless it is null.
+    pub fn get_even_if_empty(&self, key: &str) -> Option<Self> {
         self.node.get(key).filter(|node| !node.is_null()).map(|node| self.child(key, node))
     }
 
-    /// Like [`Self::get`], but fails if the value is absent.
+    /// Returns the value for `key`, and fails if it is absent or null.
     pub fn required(&self, key: &str) -> Result<Self, Diagnostic> {
-        self.get(key).ok_or_else(|| self.error(format!("{key} is required")))
+        self.get_even_if_empty(key).ok_or_else(|| self.error(format!("{key} is required")))
     }
 
     /// Parses the value for `key`, if present.

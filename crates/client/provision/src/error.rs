@@ -31,7 +31,7 @@ pub enum ProvisionError {
     /// The host did not respond in time.
     #[error("no response within {} s", .0.as_secs())]
     Timeout(Duration),
-    /// The host did not confirm the commit, so it may have kept or reverted the changes.
+    /// The host did not confirm the commit, so it may have kept or rolled back the changes.
     #[error("{0}; run the command again")]
     Unconfirmed(Box<ProvisionError>),
     /// The property with this key is missing or malformed.

@@ -48,29 +48,29 @@ pub struct JoinOptions<'a> {
     pub data_path_addr: Option<&'a str>,
 }
 
-/// State of a host after [`Host::revert`].
+/// State of a host after [`Host::roll_back`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum RevertOutcome {
+pub enum RollbackOutcome {
     Unchanged,
-    Reverted,
+    RolledBack,
     /// Changes remain. Contains the output of the script.
     Failed(String),
-    /// The host did not respond. Its script reverts the changes when it notices the disconnect.
+    /// The host did not respond. Its script rolls back the changes when it notices the disconnect.
     Unconfirmed,
 }
 
-impl fmt::Display for RevertOutcome {
+impl fmt::Display for RollbackOutcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Unchanged => f.write_str("the host was not changed"),
-            Self::Reverted => f.write_str("the changes were reverted"),
-            Self::Failed(output) => write!(f, "failed to revert the changes{}", details(output)),
-            Self::Unconfirmed => f.write_str("the host reverts the changes automatically"),
+            Self::RolledBack => f.write_str("the changes were rolled back"),
+            Self::Failed(output) => write!(f, "failed to roll back the changes{}", details(output)),
+            Self::Unconfirmed => f.write_str("the host rolls back the changes automatically"),
         }
     }
 }
 
-/// A host with a root shell. Changes are reverted unless they are committed.
+/// A host with a root shell. Changes are rolled back unless they are committed.
 pub struct Host {
     pub destination: Destination,
     /// Whether sudo asked for a password.
@@ -210,7 +210,7 @@ impl Host {
         self.call("join the cluster", &words).await.map(drop)
     }
 
-    /// Announces that the caller creates a cluster on the host, so that a revert leaves it.
+    /// Announces that the caller creates a cluster on the host, so that a rollback leaves it.
     pub async fn expect_membership(&mut self) -> Result<()> {
         self.call("create the cluster", &["expect_membership"]).await.map(drop)
     }
@@ -220,7 +220,7 @@ impl Host {
         self.call("add the sudo rule", &["grant_access"]).await.map(drop)
     }
 
-    /// Restarts the idle timeout after which the script reverts its changes and exits.
+    /// Restarts the idle timeout after which the script rolls back its changes and exits.
     pub async fn keep_alive(&mut self) -> Result<()> {
         self.call("reach the host", &["true"]).await.map(drop)
     }
@@ -236,7 +236,7 @@ impl Host {
         Ok(!containers.is_empty())
     }
 
-    /// Removes the containers, leaves the cluster and removes swarmd. This cannot be reverted.
+    /// Removes the containers, leaves the cluster and removes swarmd. This cannot be rolled back.
     /// Returns the host's notice for the user, if any.
     pub async fn uninstall(&mut self, facts: &Facts) -> Result<Option<String>> {
         if facts.is_installed {
@@ -246,7 +246,7 @@ impl Host {
         }
 
         if facts.membership.is_some() {
-            self.call("leave the cluster", &["ctl", "leave", "--force"]).await?;
+            self.call("leave the cluster", &["ctl", "cluster", "leave", "--force"]).await?;
         }
 
         if !facts.is_installed {
@@ -264,22 +264,22 @@ impl Host {
         result.map(drop).map_err(|error| ProvisionError::Unconfirmed(Box::new(error)))
     }
 
-    /// Closes the connection, and waits until the script has reverted its uncommitted changes.
+    /// Closes the connection, and waits until the script has rolled back its uncommitted changes.
     pub async fn close(mut self) {
         self.session.close().await;
     }
 
-    /// Reverts the changes and closes the connection.
-    pub async fn revert(mut self) -> RevertOutcome {
+    /// Rolls back the changes and closes the connection.
+    pub async fn roll_back(mut self) -> RollbackOutcome {
         let last_response = self.session.close().await;
         if !self.has_changes {
-            return RevertOutcome::Unchanged;
+            return RollbackOutcome::Unchanged;
         }
 
         match last_response {
-            Some(Response { marker: Marker::Reverted, .. }) => RevertOutcome::Reverted,
-            Some(Response { marker: Marker::Failed, text }) => RevertOutcome::Failed(text),
-            _ => RevertOutcome::Unconfirmed,
+            Some(Response { marker: Marker::RolledBack, .. }) => RollbackOutcome::RolledBack,
+            Some(Response { marker: Marker::Failed, text }) => RollbackOutcome::Failed(text),
+            _ => RollbackOutcome::Unconfirmed,
         }
     }
 }

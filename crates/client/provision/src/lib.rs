@@ -1,8 +1,8 @@
 //! Installs and removes swarmd on remote hosts over SSH.
 //!
 //! Each [`Host`] has one SSH connection, on which a shell script runs as root and executes
-//! requests. The script reverts its changes unless it receives `commit`, so a failed host is left
-//! unchanged even if the connection is lost.
+//! requests. The script rolls back its changes unless it receives `commit`, so a failed host is
+//! left unchanged even if the connection is lost.
 //!
 //! This crate neither prints nor prompts: the caller supplies the sudo password and receives
 //! progress as [`Event`]s. `ssh` itself may prompt on the terminal.
@@ -19,7 +19,7 @@ mod session;
 
 pub use error::{PackageError, ProvisionError};
 pub use facts::{Facts, Membership};
-pub use host::{Event, Host, JoinOptions, RevertOutcome};
+pub use host::{Event, Host, JoinOptions, RollbackOutcome};
 pub use package::{Format, Packages};
 pub use preflight::{MANAGEMENT_PORT, Ports};
 

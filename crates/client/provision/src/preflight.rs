@@ -46,7 +46,7 @@ pub fn find_problems(facts: &Facts, ports: Ports, install_space: u64) -> Vec<Str
     if facts.has_cluster_state && facts.membership.is_none() {
         problems.push(
             "/var/lib/swarmd contains the state of a cluster member: start swarmd to resume that \
-             membership, and run 'swarmctl leave' on the host to end it"
+             membership, and run 'swarmctl cluster leave' on the host to end it"
                 .into(),
         );
     }

@@ -40,7 +40,7 @@ mod tests {
     }
 
     #[test]
-    fn existing_membership_is_not_marked_for_revert() {
+    fn existing_membership_is_not_marked_for_rollback() {
         for (state, expected) in [("inactive", "joined=1\n"), ("active", "joined=\n")] {
             let steps = "join_cluster token >/dev/null; echo \"joined=$joined\"";
             let script = format!("{INSTALL}\nctl() {{ echo {state}; }}\n{steps}");

@@ -43,8 +43,8 @@ pub enum Marker {
     Password,
     /// The script is waiting for the next chunk of the package.
     More,
-    /// The script has reverted its uncommitted changes and exits.
-    Reverted,
+    /// The script has rolled back its uncommitted changes and exits.
+    RolledBack,
     /// The connection was closed.
     Closed,
 }
@@ -158,7 +158,7 @@ fn parse_marker(line: &str) -> Option<Marker> {
         "failed" => Some(Marker::Failed),
         "password" => Some(Marker::Password),
         "more" => Some(Marker::More),
-        "reverted" => Some(Marker::Reverted),
+        "rolled-back" => Some(Marker::RolledBack),
         _ => None,
     }
 }

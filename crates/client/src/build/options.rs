@@ -62,6 +62,17 @@ impl std::fmt::Debug for BuildSecrets {
 }
 
 impl BuildOptions {
+    /// Returns the images in `cache_from`, each of which is `IMAGE` or `type=registry,ref=IMAGE`.
+    /// The node warns about any other entry, which is not a valid name.
+    pub(super) fn cache_images(&self) -> Vec<&str> {
+        let mut images = Vec::new();
+        for entry in &self.cache_from {
+            let reference = entry.split(',').find_map(|field| field.strip_prefix("ref="));
+            images.push(reference.unwrap_or(entry.as_str()));
+        }
+        images
+    }
+
     /// Returns the URL of the context, if the node fetches it.
     pub fn remote_url(&self) -> Option<&str> {
         let text = self.context.to_str()?;

@@ -153,26 +153,32 @@ impl ImageBuild<'_> {
         Ok(request)
     }
 
-    /// Returns the user's credentials for the registries of the base images.
+    /// Returns the user's credentials for the registries of the base images and cache sources.
     async fn base_image_credentials(&self, dockerfile: &str) -> BTreeMap<String, AuthConfig> {
         let mut auths = BTreeMap::new();
-        // The author of a restricted Dockerfile is not the owner of the credentials.
+        for auth in self.frontend.build_auths() {
+            auths.entry(auth.registry.clone()).or_insert(AuthConfig::from(auth));
+        }
+
+        // The author of a restricted Dockerfile must not select among the user's credentials.
         if self.restriction.is_some() {
             return auths;
         }
 
         // Ignore parse errors; the node reports them.
         let stages = Dockerfile::parse(dockerfile).map(|file| file.stages).unwrap_or_default();
-        for stage in stages {
-            if stage.base.contains('$') || stage.base == "scratch" {
+        let bases = stages.iter().map(|stage| stage.base.as_str());
+        let names: Vec<&str> = bases.chain(self.options.cache_images()).collect();
+        for name in names {
+            if name.contains('$') || name == "scratch" {
                 continue;
             }
-            let Ok(image) = ImageRef::parse(&stage.base) else { continue };
+            let Ok(image) = ImageRef::parse(name) else { continue };
             if auths.contains_key(&image.registry) {
                 continue;
             }
 
-            if let Some(auth) = self.frontend.registry_auth(&stage.base).await {
+            if let Some(auth) = self.frontend.registry_auth(name).await {
                 auths.insert(image.registry, AuthConfig::from(auth));
             }
         }
@@ -209,7 +215,7 @@ fn request_path(
 ) -> Result<String, serde_json::Error> {
     let build_args = serde_json::to_string(&options.args)?;
     let labels = serde_json::to_string(&options.labels)?;
-    let cache_from = serde_json::to_string(&options.cache_from)?;
+    let cache_from = serde_json::to_string(&options.cache_images())?;
     let contexts = serde_json::to_string(&options.additional_contexts)?;
     let shm_size = options.shm_size.to_string();
 

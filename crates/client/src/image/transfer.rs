@@ -91,7 +91,11 @@ pub(crate) async fn follow_messages(
 
     while let Some(message) = messages.try_next().await? {
         if let Some(error) = &message.error {
-            return Err(ImageError::Failed(error.trim_end().to_owned()));
+            let error = error.trim_end().to_owned();
+            return Err(match &message.error_detail {
+                Some(detail) if detail.temporary => ImageError::Interrupted(error),
+                _ => ImageError::Failed(error),
+            });
         }
 
         frontend.progress(&message).map_err(ImageError::Output)?;
@@ -99,4 +103,21 @@ pub(crate) async fn follow_messages(
     }
 
     Ok(results)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn only_an_error_that_the_node_marks_as_temporary_is_transient() {
+        for (message, expected) in [
+            (ProgressMessage::temporary_error("registry is unreachable".to_owned()), true),
+            (ProgressMessage::error("no such image".to_owned(), None), false),
+        ] {
+            let messages = futures::stream::iter([Ok(message)]);
+            let result = follow_messages(messages, &crate::frontend::Unattended).await;
+            assert_eq!(result.err().map(|error| error.is_transient()), Some(expected));
+        }
+    }
 }

@@ -76,7 +76,7 @@ impl Client {
 
         self.update_service_with(reference, |service| {
             // If another client changed the spec since the first attempt, a retry would silently
-            // revert that change. Any other conflict only reflects update progress.
+            // undo that change. Any other conflict only reflects update progress.
             let first_spec = first_spec.get_or_insert_with(|| service.spec.clone());
             if *first_spec != service.spec {
                 let name = service.spec_name();

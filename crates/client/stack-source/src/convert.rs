@@ -4,24 +4,40 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use swarm_compose::settings::{ServiceFile, SettingsError};
 use swarm_compose::{ConfinedDirectory, FileAccess, PartialFiles, Source};
 use swarm_git::protocol::Channel;
 use swarm_git::{SourceError, limits};
 
-use crate::protocol::respond_stack;
-use crate::stack::{ConvertRequest, ConvertedStack, LoadOptions};
+use crate::protocol::{FilesRequest, respond_stack};
+use crate::stack::{ConvertRequest, ConvertedStack, LoadOptions, ServiceSettings, SettingsRequest};
 
-/// Serves one [`ConvertRequest`] on the standard input and output, after limiting the resources of
+/// Serves one request on the standard input and output, after limiting the resources of
 /// this process.
 pub fn serve() -> io::Result<()> {
     limits::apply(limits::MAX_CPU_SECONDS)?;
 
     let mut channel = Channel::open()?;
-    let ConvertRequest { options, contents } = channel.read()?;
-    let files = PartialFiles(contents.into_iter().collect());
+    match channel.read::<FilesRequest>()? {
+        FilesRequest::Convert(ConvertRequest { options, contents }) => {
+            let files = PartialFiles(contents.into_iter().collect());
+            // The names of stored sources are relative to their project directory.
+            respond_stack(&mut channel, &load(files, Some(PathBuf::new()), &options))
+        }
+        FilesRequest::Settings(request) => {
+            channel.respond(&service_settings(&request).map_err(SourceError::invalid_content))
+        }
+    }
+}
 
-    // The names of stored sources are relative to their project directory.
-    respond_stack(&mut channel, &load(files, Some(PathBuf::new()), &options))
+fn service_settings(request: &SettingsRequest) -> Result<ServiceSettings, SettingsError> {
+    let mut file = ServiceFile::find(&request.contents, &request.stack, &request.service)?;
+    if let Some(wanted) = &request.wanted {
+        file.change(wanted)?;
+    }
+
+    let settings = file.settings();
+    Ok(ServiceSettings { file: file.name, text: file.text, settings })
 }
 
 /// Converts the Compose files in `dir`, which can only read files beneath it.

@@ -3,11 +3,12 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use swarm_git::limits::RESPONSE_TIMEOUT;
 use swarm_git::{Process, SourceError};
 use tokio::sync::Semaphore;
 
-use crate::protocol::request_stack;
-use crate::stack::{ConvertRequest, ConvertedStack};
+use crate::protocol::{FilesRequest, request_stack};
+use crate::stack::{ConvertRequest, ConvertedStack, ServiceSettings, SettingsRequest};
 
 /// Maximum number of concurrent conversions, which bounds their total memory.
 const MAX_CONCURRENCY: usize = 2;
@@ -31,6 +32,13 @@ impl Converter {
     pub async fn convert(&self, request: &ConvertRequest) -> Result<ConvertedStack, SourceError> {
         let _slot = self.slots.acquire().await;
         let mut process = Process::spawn(&self.program, self.args)?;
-        request_stack(&mut process, request).await
+        request_stack(&mut process, &FilesRequest::Convert(request.clone())).await
+    }
+
+    /// Reads the settings of a service from its Compose file, after an optional edit.
+    pub async fn settings(&self, request: SettingsRequest) -> Result<ServiceSettings, SourceError> {
+        let _slot = self.slots.acquire().await;
+        let mut process = Process::spawn(&self.program, self.args)?;
+        process.call(&FilesRequest::Settings(request), RESPONSE_TIMEOUT).await
     }
 }

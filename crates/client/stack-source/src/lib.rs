@@ -41,7 +41,8 @@ pub use checkout::Checkout;
 pub use converter::Converter;
 #[cfg(target_os = "linux")]
 pub use launcher::StackHelper;
-pub use stack::{ConvertRequest, ConvertedStack, LoadOptions};
+pub use stack::{ConvertRequest, ConvertedStack, LoadOptions, ServiceSettings, SettingsRequest};
+pub use swarm_compose::settings::{ENVIRONMENT_PREFIX, Settings};
 #[cfg(target_os = "linux")]
 pub use swarm_git::PROGRAM;
 pub use swarm_git::{Credentials, ErrorKind, Repository, SourceError};

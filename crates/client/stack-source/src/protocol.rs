@@ -4,6 +4,7 @@
 //! | Subcommand | Request | Response |
 //! |---|---|---|
 //! | `convert` | `ConvertRequest` | `ConvertedStack`, then a frame with the spec |
+//! | or | `SettingsRequest` | `ServiceSettings` |
 //! | `age-key` | `()` | `sops::KeyPair` |
 //! | `decrypt` | `sops::DecryptRequest` | `sops::DecryptResponse` |
 //! | `checkout`, after the Git request | [`LoadRequest`] | `ConvertedStack`, then a frame with the spec |
@@ -20,7 +21,14 @@ use swarm_git::limits::RESPONSE_TIMEOUT;
 use swarm_git::protocol::{Channel, OmittedPath};
 use swarm_git::{Process, SourceError};
 
-use crate::stack::{ConvertedStack, LoadOptions};
+use crate::stack::{ConvertRequest, ConvertedStack, LoadOptions, SettingsRequest};
+
+/// The request of the subcommand `convert`.
+#[derive(Serialize, Deserialize)]
+pub(crate) enum FilesRequest {
+    Convert(ConvertRequest),
+    Settings(SettingsRequest),
+}
 
 /// A request to convert the Compose files of a checkout.
 #[derive(Debug, Serialize, Deserialize)]

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use swarm_api::StackSpec;
 use swarm_client::build::{BuildOptions, BuildSecrets};
 use swarm_client::deploy::ServiceBuild;
+use swarm_compose::settings::Settings;
 use swarm_compose::{Stack, StackBuild};
 
 /// Selects the Compose files of a stack and their variables.
@@ -27,6 +28,27 @@ pub struct ConvertRequest {
     pub options: LoadOptions,
     /// Contents of the Compose files and of the files that they reference, by relative path.
     pub contents: BTreeMap<String, String>,
+}
+
+/// A request for the settings of a service in its Compose file.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct SettingsRequest {
+    pub stack: String,
+    /// Service name, such as `shop_web`.
+    pub service: String,
+    /// Contents of the Compose files, by name.
+    pub contents: BTreeMap<String, String>,
+    /// If set, the file is edited to have these settings.
+    pub wanted: Option<Settings>,
+}
+
+/// The Compose file that defines a service, after the edit of a [`SettingsRequest`].
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct ServiceSettings {
+    /// File name.
+    pub file: String,
+    pub text: String,
+    pub settings: Settings,
 }
 
 /// The input of `swarm_client::deploy::Pipeline`.

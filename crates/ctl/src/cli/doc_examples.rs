@@ -92,6 +92,7 @@ fn split_command(line: &str, in_parens: bool) -> Vec<String> {
 /// Returns all commands in the code blocks and inline code spans of a Markdown document.
 fn find_examples(text: &str) -> Vec<Example> {
     let mut in_code_block = false;
+    let mut continued = String::new();
     let mut examples = Vec::new();
     for (line, text) in (1..).zip(text.lines()) {
         if text.trim_start().starts_with("```") {
@@ -99,8 +100,13 @@ fn find_examples(text: &str) -> Vec<Example> {
             continue;
         }
 
+        if in_code_block && let Some(start) = text.strip_suffix('\\') {
+            continued.push_str(start);
+            continue;
+        }
+
         let commands = if in_code_block {
-            extract_commands(text)
+            extract_commands(&(std::mem::take(&mut continued) + text))
         } else {
             let spans = text.split('`').skip(1).step_by(2);
             spans

@@ -4,7 +4,10 @@
 pub const EXAMPLES: &[(&str, &[&str])] = &[
     ("init", &["swarmctl init --advertise-addr 192.0.2.10", "swarmctl init root@192.0.2.10"]),
     ("join", &["swarmctl join --token SWMTKN-1-... 192.0.2.10:2377"]),
-    ("join-token", &["swarmctl join-token worker", "swarmctl join-token --rotate manager"]),
+    (
+        "cluster join-token",
+        &["swarmctl cluster join-token worker", "swarmctl cluster join-token --rotate manager"],
+    ),
     ("route inspect", &["swarmctl route inspect --pretty shop.example.com/api"]),
     ("acme enable", &["swarmctl acme enable --accept-terms --email ops@example.com"]),
     (
@@ -46,16 +49,16 @@ pub const EXAMPLES: &[(&str, &[&str])] = &[
             "swarmctl scan setup --offline --syft ./syft --grype ./grype --db db.tar.zst",
         ],
     ),
-    ("doctor", &["swarmctl doctor"]),
-    ("support-bundle", &["swarmctl support-bundle", "swarmctl support-bundle -o w1.tar.gz w1"]),
     (
-        "explain",
+        "doctor",
         &[
-            "swarmctl explain web",
-            "swarmctl explain web.2",
-            "swarmctl explain web --to db --port 5432",
+            "swarmctl doctor",
+            "swarmctl doctor shop",
+            "swarmctl doctor --since 12h shop",
+            "swarmctl doctor web --to db --port 5432",
         ],
     ),
+    ("support-bundle", &["swarmctl support-bundle", "swarmctl support-bundle -o w1.tar.gz w1"]),
     ("what-if", &["swarmctl what-if node-down worker1"]),
     (
         "migrate plan",
@@ -137,8 +140,8 @@ pub const EXAMPLES: &[(&str, &[&str])] = &[
     ("plugin install", &["swarmctl plugin install --all-nodes --alias sshfs vieux/sshfs DEBUG=1"]),
     ("volume ls", &["swarmctl volume ls", "swarmctl volume ls --node worker1"]),
     ("volume move", &["swarmctl volume move --bandwidth-limit 50m shop_db worker2"]),
-    ("volume backup", &["swarmctl volume backup --target offsite shop_db"]),
-    ("volume backups", &["swarmctl volume backups shop_db"]),
+    ("volume backup create", &["swarmctl volume backup create --target offsite shop_db"]),
+    ("volume backup ls", &["swarmctl volume backup ls shop_db"]),
     (
         "volume restore",
         &[

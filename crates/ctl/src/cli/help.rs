@@ -11,27 +11,21 @@ use super::examples::EXAMPLES;
 /// Help headings and the space-separated top-level commands under each, in display order.
 pub const GROUPS: [(&str, &str); 8] = [
     ("Service Commands", "stack service route network secret config volume backup-target"),
-    (
-        "Cluster Commands",
-        "init join join-token leave update node cluster migrate notification plugin rebalance",
-    ),
-    (
-        "Monitoring Commands",
-        "ui top info inspect events doctor support-bundle explain what-if system",
-    ),
+    ("Cluster Commands", "init join node cluster migrate notification plugin rebalance"),
+    ("Monitoring Commands", "ui top info inspect events doctor support-bundle what-if system"),
     (
         "Container Commands",
         "run exec debug ps logs attach cp stats port-forward create start stop restart kill \
-         pause unpause wait rm rename port diff export commit container",
+         update pause unpause wait rm rename port diff export commit container",
     ),
     ("Image Commands", "build images pull push login logout image manifest registry"),
-    ("Security Commands", "client audit ca certificate acme trust scan unlock unlock-key"),
+    ("Security Commands", "user sso client audit certificate acme trust scan"),
     ("Client Commands", "context completion version"),
     ("Development Commands", "lab"),
 ];
 
 /// The commands of daily work, which the help lists first.
-const COMMON_COMMANDS: [&str; 12] = [
+const COMMON_COMMANDS: [&str; 11] = [
     "stack deploy",
     "stack ls",
     "stack history",
@@ -41,7 +35,6 @@ const COMMON_COMMANDS: [&str; 12] = [
     "service logs",
     "exec",
     "doctor",
-    "explain",
     "node ls",
     "ui",
 ];

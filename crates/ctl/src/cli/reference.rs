@@ -4,6 +4,7 @@
 use clap::Command;
 use expect_test::expect_file;
 
+use super::flag_groups;
 use super::help::{GROUPS, summary};
 use crate::Cli;
 
@@ -20,8 +21,7 @@ These options apply to all commands:
 const HELP_WIDTH: usize = 110;
 
 fn render() -> String {
-    let mut root = Cli::definition().term_width(HELP_WIDTH);
-    root.build();
+    let root = flag_groups::apply(Cli::definition().term_width(HELP_WIDTH));
     let options = root.clone().help_template("{options}").render_help();
     let mut page = format!("{INTRODUCTION}\n```text\n{options}```\n");
 

@@ -9,6 +9,7 @@ use clap::{Args, Subcommand};
 use swarm_api::AcmeAccount;
 use swarm_rpc::DisableAcmeRequest;
 
+pub use self::enable::enable_lets_encrypt;
 use crate::client::{Client, call};
 use crate::commands::cluster::get_cluster;
 use crate::output;

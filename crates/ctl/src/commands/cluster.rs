@@ -1,10 +1,9 @@
-//! Cluster and membership commands under `swarmctl cluster` (alias `swarmctl swarm`). The commands
-//! in [`ClusterCommand`] are also available at the top level, such as `swarmctl init`.
+//! `swarmctl cluster` (alias `swarmctl swarm`), and the top-level commands about the whole cluster,
+//! such as `swarmctl doctor`. Only `init` and `join` are in both places.
 
 mod ca;
 mod doctor;
 mod edit;
-mod explain;
 mod http_flags;
 mod info;
 mod init;
@@ -32,19 +31,45 @@ use swarm_api::NodeAvailability;
 use crate::client::Client;
 use crate::client::target::DaemonTarget;
 
-pub use edit::get_cluster;
+pub use edit::{get_cluster, update_cluster};
 pub use join_token::{create_token, join_command, join_token};
 pub use port_note::port_note;
+pub use remote_flags::DEFAULT_UI_PORT;
 use set_managers::SetManagersFlags;
 
-/// Cluster commands that are also available at the top level.
+/// Commands that make a node part of a cluster, both at the top level and under `cluster`.
 #[derive(Subcommand, Debug)]
 #[command(defer = true)]
-pub enum ClusterCommand {
+pub enum SetupCommand {
     /// Initialize a cluster with this node, or a host reached over SSH, as the first manager
     Init(Box<init::InitFlags>),
     /// Join a cluster as a worker or manager
     Join(join::JoinFlags),
+}
+
+/// Top-level commands about the whole cluster.
+#[derive(Subcommand, Debug)]
+#[command(defer = true)]
+pub enum ClusterCommand {
+    /// Show the problems of the cluster or of an application, with their remedies
+    Doctor(Box<doctor::DoctorFlags>),
+    /// Collect logs, state and kernel settings from the nodes into an archive
+    SupportBundle(support_bundle::SupportBundleFlags),
+    /// Simulate the effect of a change on task placement
+    #[command(subcommand)]
+    WhatIf(what_if::WhatIfCommand),
+    /// Redistribute tasks evenly across nodes
+    Rebalance(rebalance::RebalanceFlags),
+    /// Display node and cluster information
+    Info(info::InfoFlags),
+}
+
+/// Subcommands of `cluster`.
+#[derive(Subcommand, Debug)]
+#[command(defer = true)]
+pub enum ClusterGroupCommand {
+    #[command(flatten)]
+    Setup(SetupCommand),
     /// Display, create or rotate join tokens
     JoinToken(join_token::JoinTokenFlags),
     /// Leave the cluster
@@ -53,31 +78,10 @@ pub enum ClusterCommand {
     Update(Box<update::UpdateFlags>),
     /// Display or rotate the root CA
     Ca(ca::CaFlags),
-    /// Show the problems of the cluster or of an application, with their remedies
-    Doctor(doctor::DoctorFlags),
-    /// Collect logs, state and kernel settings from the nodes into an archive
-    SupportBundle(support_bundle::SupportBundleFlags),
-    /// Explain the state of a stack, service or task, and where it can run
-    Explain(explain::ExplainFlags),
-    /// Simulate the effect of a change on task placement
-    #[command(subcommand)]
-    WhatIf(what_if::WhatIfCommand),
-    /// Redistribute tasks evenly across nodes
-    Rebalance(rebalance::RebalanceFlags),
-    /// Display node and cluster information
-    Info(info::InfoFlags),
     /// Unlock this manager after a restart
     Unlock(unlock::UnlockFlags),
     /// Display or rotate the manager unlock key
     UnlockKey(unlock_key::UnlockKeyFlags),
-}
-
-/// Subcommands of `cluster`.
-#[derive(Subcommand, Debug)]
-#[command(defer = true)]
-pub enum ClusterGroupCommand {
-    #[command(flatten)]
-    Cluster(ClusterCommand),
     /// Manage snapshots of the cluster state
     #[command(subcommand)]
     Snapshot(snapshot::SnapshotCommand),
@@ -93,7 +97,13 @@ impl ClusterGroupCommand {
     /// Runs the subcommand, connecting to `target` only if it requires a daemon.
     pub async fn run(self, target: &DaemonTarget) -> Result<()> {
         match self {
-            Self::Cluster(command) => command.run(target).await,
+            Self::Setup(command) => command.run(target).await,
+            Self::JoinToken(flags) => flags.run(&Client::connect(target).await?).await,
+            Self::Leave(flags) => flags.run(&Client::connect(target).await?).await,
+            Self::Update(flags) => flags.run(&Client::connect(target).await?).await,
+            Self::Ca(flags) => flags.run(&Client::connect(target).await?).await,
+            Self::Unlock(flags) => flags.run(&Client::connect(target).await?).await,
+            Self::UnlockKey(flags) => flags.run(&Client::connect(target).await?).await,
             Self::SetManagers(flags) => flags.run(&Client::connect(target).await?).await,
             Self::Snapshot(command) => command.run(target).await,
             Self::Upgrade(flags) => flags.run(&Client::connect(target).await?).await,
@@ -102,29 +112,25 @@ impl ClusterGroupCommand {
     }
 }
 
-impl ClusterCommand {
+impl SetupCommand {
     /// Runs the subcommand. `init` connects to `target` only if it requires a daemon.
     pub async fn run(self, target: &DaemonTarget) -> Result<()> {
-        if let Self::Init(flags) = self {
-            return flags.run(target).await;
-        }
-
-        let client = &Client::connect(target).await?;
         match self {
             Self::Init(flags) => flags.run(target).await,
-            Self::Join(flags) => flags.run(client).await,
-            Self::JoinToken(flags) => flags.run(client).await,
-            Self::Leave(flags) => flags.run(client).await,
-            Self::Update(flags) => flags.run(client).await,
-            Self::Ca(flags) => flags.run(client).await,
+            Self::Join(flags) => flags.run(&Client::connect(target).await?).await,
+        }
+    }
+}
+
+impl ClusterCommand {
+    /// Runs the subcommand.
+    pub async fn run(self, client: &Client) -> Result<()> {
+        match self {
             Self::Doctor(flags) => flags.run(client).await,
             Self::SupportBundle(flags) => flags.run(client).await,
-            Self::Explain(flags) => flags.run(client).await,
             Self::WhatIf(command) => command.run(client).await,
             Self::Rebalance(flags) => flags.run(client).await,
             Self::Info(flags) => flags.run(client).await,
-            Self::Unlock(flags) => flags.run(client).await,
-            Self::UnlockKey(flags) => flags.run(client).await,
         }
     }
 }

@@ -37,6 +37,7 @@ use clap::Subcommand;
 
 use crate::client::Client;
 
+pub use port_forward::PortForwardFlags;
 pub use resolve::NodeFlag;
 
 /// Container commands that are also available at the top level.
@@ -47,8 +48,6 @@ pub enum ContainerCommand {
     Run(Box<run::RunFlags>),
     /// Run a command alongside a container's main process
     Exec(exec::ExecFlags),
-    /// Run debugging tools next to a task, or in a copy of one that keeps crashing
-    Debug(one_off::DebugFlags),
     /// List containers
     #[command(visible_alias = "ls", alias = "list")]
     Ps(ls::LsFlags),
@@ -72,6 +71,9 @@ pub enum ContainerCommand {
     Restart(lifecycle::StopFlags),
     /// Send a signal (SIGKILL by default) to containers
     Kill(lifecycle::KillFlags),
+    /// Change the resource limits or restart policy of containers
+    #[command(after_help = "To change the settings of the cluster, use 'swarmctl cluster update'.")]
+    Update(Box<update::UpdateFlags>),
     /// Suspend running containers
     Pause(lifecycle::ContainersFlags),
     /// Resume paused containers
@@ -85,8 +87,6 @@ pub enum ContainerCommand {
     Rename(rename::RenameFlags),
     /// List a container's published ports
     Port(port::PortFlags),
-    /// Forward local ports to a container or service
-    PortForward(port_forward::PortForwardFlags),
     /// List a container's added, changed and deleted paths
     Diff(diff::DiffFlags),
     /// Write a container's root filesystem to a tar archive
@@ -103,8 +103,6 @@ pub enum ContainerGroupCommand {
     Common(ContainerCommand),
     /// Show details of containers
     Inspect(inspect::InspectFlags),
-    /// Change the resource limits or restart policy of containers
-    Update(update::UpdateFlags),
     /// Remove all stopped containers
     Prune(prune::PruneFlags),
 }
@@ -115,7 +113,6 @@ impl ContainerGroupCommand {
         match self {
             Self::Common(command) => command.run(client).await,
             Self::Inspect(flags) => flags.run(client).await,
-            Self::Update(flags) => flags.run(client).await,
             Self::Prune(flags) => flags.run(client).await,
         }
     }
@@ -127,7 +124,6 @@ impl ContainerCommand {
         match self {
             Self::Run(flags) => flags.run(client).await,
             Self::Exec(flags) => flags.run(client).await,
-            Self::Debug(flags) => flags.run(client).await,
             Self::Ps(flags) => flags.run(client).await,
             Self::Logs(flags) => flags.run(client).await,
             Self::Attach(flags) => flags.run(client).await,
@@ -139,13 +135,13 @@ impl ContainerCommand {
             Self::Stop(flags) => flags.run(client, "stop").await,
             Self::Restart(flags) => flags.run(client, "restart").await,
             Self::Kill(flags) => flags.run(client).await,
+            Self::Update(flags) => flags.run(client).await,
             Self::Pause(flags) => flags.run(client, "pause", &[]).await,
             Self::Unpause(flags) => flags.run(client, "unpause", &[]).await,
             Self::Wait(flags) => flags.run(client).await,
             Self::Rm(flags) => flags.run(client).await,
             Self::Rename(flags) => flags.run(client).await,
             Self::Port(flags) => flags.run(client).await,
-            Self::PortForward(flags) => flags.run(client).await,
             Self::Diff(flags) => flags.run(client).await,
             Self::Export(flags) => flags.run(client).await,
             Self::Commit(flags) => flags.run(client).await,

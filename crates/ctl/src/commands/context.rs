@@ -4,6 +4,7 @@ mod create;
 mod export;
 mod import;
 mod inspect;
+mod login;
 mod ls;
 mod rm;
 mod show;
@@ -24,6 +25,8 @@ pub enum ContextCommand {
     Import(import::ImportFlags),
     /// Show details of contexts
     Inspect(inspect::InspectFlags),
+    /// Sign in through the cluster's identity provider, and save a short-lived certificate
+    Login(login::LoginFlags),
     /// List contexts
     #[command(alias = "list")]
     Ls(ls::LsFlags),
@@ -44,6 +47,7 @@ impl ContextCommand {
             Self::Export(flags) => flags.run(),
             Self::Import(flags) => flags.run().await,
             Self::Inspect(flags) => flags.run(),
+            Self::Login(flags) => flags.run().await,
             Self::Ls(flags) => flags.run(),
             Self::Rm(flags) => flags.run(),
             Self::Show(flags) => flags.run(),

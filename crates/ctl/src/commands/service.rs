@@ -1,7 +1,6 @@
 //! `swarmctl service`: manages services.
 
 mod create;
-mod failures;
 mod flags;
 mod history;
 pub mod image;
@@ -35,9 +34,7 @@ pub use ls::{FILTERS, print as list};
 pub enum ServiceCommand {
     /// Create a service
     Create(Box<create::CreateFlags>),
-    /// Show the task failures of the last seven days, with their last log lines
-    Failures(failures::FailuresFlags),
-    /// Show the version history of a service
+    /// List a service's revisions
     History(history::HistoryFlags),
     /// Show details of services
     Inspect(inspect::InspectFlags),
@@ -46,7 +43,7 @@ pub enum ServiceCommand {
     /// List services
     #[command(alias = "list")]
     Ls(ls::LsFlags),
-    /// Skip the remaining steps of a canary release and roll out the new version
+    /// Skip the remaining steps of a canary release and roll out the new revision
     Promote(promote::PromoteFlags),
     /// List the tasks of services
     Ps(ps::PsFlags),
@@ -55,7 +52,7 @@ pub enum ServiceCommand {
     /// Remove services
     #[command(alias = "remove")]
     Rm(rm::RmFlags),
-    /// Revert a service to its previous configuration or an earlier version
+    /// Roll back a service to its previous configuration or an earlier revision
     Rollback(rollback::RollbackFlags),
     /// Run a command in a one-off task with a service's image, secrets, mounts and networks
     Run(ServiceRunFlags),
@@ -72,7 +69,6 @@ impl ServiceCommand {
     pub async fn run(self, client: &Client) -> Result<()> {
         match self {
             Self::Create(flags) => flags.run(client).await,
-            Self::Failures(flags) => flags.run(client).await,
             Self::History(flags) => flags.run(client).await,
             Self::Inspect(flags) => flags.run(client).await,
             Self::Logs(flags) => flags.run(client).await,

@@ -18,6 +18,7 @@ mod rm;
 mod rollback;
 mod services;
 mod sync;
+mod variables;
 
 use anyhow::{Result, anyhow, bail};
 use clap::Subcommand;
@@ -77,6 +78,8 @@ pub enum StackCommand {
     Sync(sync::SyncFlags),
     /// Stop following a repository, and leave the stack running
     Unfollow(sync::StopFlags),
+    /// List, set or remove the variables that the web UI and Git syncs substitute in Compose files
+    Variables(variables::VariablesFlags),
 }
 
 impl StackCommand {
@@ -102,6 +105,7 @@ impl StackCommand {
             Self::Suspend(flags) => flags.suspend(client).await,
             Self::Sync(flags) => flags.sync(client).await,
             Self::Unfollow(flags) => flags.unfollow(client).await,
+            Self::Variables(flags) => flags.run(client).await,
         }
     }
 }

@@ -3,6 +3,8 @@
 //! The UI uses the same daemon connection as other commands, so it works wherever they do and has
 //! the same permissions.
 
+mod enable;
+
 use std::convert::Infallible;
 use std::io::{self, Write};
 use std::process::Stdio;
@@ -10,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use clap::Args;
+use clap::{Args, Subcommand};
 use swarm_client::dial::Endpoints;
 use swarm_client::endpoint::Endpoint;
 use swarm_platform::fs::check_private_location;
@@ -35,7 +37,10 @@ const LISTEN_ADDR: &str = "127.0.0.1";
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 #[derive(Args, Debug)]
+#[command(args_conflicts_with_subcommands = true)]
 pub struct UiFlags {
+    #[command(subcommand)]
+    command: Option<UiCommand>,
     /// Print the URL without opening a browser
     #[arg(long)]
     no_open: bool,
@@ -44,11 +49,21 @@ pub struct UiFlags {
     port: u16,
 }
 
+#[derive(Subcommand, Debug)]
+enum UiCommand {
+    /// Serve the web UI from the managers at a hostname, and invite the first user
+    Enable(enable::EnableFlags),
+}
+
 impl UiFlags {
     /// Serves the web UI until interrupted.
     pub async fn run(self, target: &DaemonTarget) -> Result<()> {
         // Report connection errors on the terminal instead of in the browser.
         let client = Client::connect(target).await?;
+        if let Some(UiCommand::Enable(flags)) = self.command {
+            return flags.run(&client).await;
+        }
+
         let caller = call!(client, get_cluster, GetClusterRequest {})?.caller;
         let name = user_name(&target.resolve()?);
         let daemon = client.to_connection()?;
@@ -115,7 +130,7 @@ fn user_name(endpoints: &Endpoints) -> String {
 
 /// Opens the login link in the user's browser. Other users can read the arguments of a process, so
 /// the browser gets the path of a private file (mode 0600) that redirects to the link.
-fn open_browser(url: &str) -> io::Result<NamedTempFile> {
+pub fn open_browser(url: &str) -> io::Result<NamedTempFile> {
     let mut redirect =
         tempfile::Builder::new().prefix("swarmctl-ui-").suffix(".html").tempfile()?;
     check_private_location(&std::env::temp_dir())?;

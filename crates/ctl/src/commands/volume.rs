@@ -3,18 +3,15 @@
 
 mod abandon;
 mod backup;
-mod backups;
 mod cancel;
-mod copies;
+mod copy;
 mod create;
-mod discard;
 mod failover;
 mod inspect;
 mod lookup;
 mod ls;
 mod move_to;
 mod operation;
-mod promote;
 mod prune;
 mod restore;
 mod rm;
@@ -48,26 +45,17 @@ impl TargetFlag {
 pub enum VolumeCommand {
     /// Give up the data of a volume, so that its tasks start with an empty one
     Abandon(abandon::AbandonFlags),
-    /// Back up a volume, which briefly stops its tasks unless it has a dump command
-    ///
-    /// With a dump command (--before, or x-backup.before in the Compose file), the tasks keep
-    /// running.
-    ///
-    /// Otherwise, the files are uploaded while the tasks run. The tasks are then stopped for a final
-    /// pass, which reads only the files that have changed in the meantime. On XFS and Btrfs, the
-    /// tasks are not stopped, but paused while the files are cloned.
-    Backup(backup::BackupFlags),
-    /// List the backups of a volume
-    Backups(backups::BackupsFlags),
+    /// Create and list the backups of a volume
+    #[command(subcommand)]
+    Backup(backup::BackupCommand),
     /// Cancel the move, backup, restore, verification or failover of a volume
     Cancel(cancel::CancelFlags),
-    /// List the current, standby, conflicting and retained copies of managed volumes
-    Copies(copies::CopiesFlags),
+    /// List, promote and remove the copies that nodes keep of managed volumes
+    #[command(subcommand)]
+    Copy(copy::CopyCommand),
     /// Create a volume
     Create(create::CreateFlags),
-    /// Delete an outdated copy of a volume, or one that a failover has kept
-    Discard(discard::DiscardFlags),
-    /// Continue with the standby copy of a volume, without the writes since its last pass
+    /// Continue with the standby copy of a volume, without the writes since its last refresh
     Failover(failover::FailoverFlags),
     /// Show details of volumes
     Inspect(inspect::InspectFlags),
@@ -76,8 +64,6 @@ pub enum VolumeCommand {
     Ls(ls::LsFlags),
     /// Move a volume and its tasks to another node
     Move(move_to::MoveFlags),
-    /// Make an existing copy of a volume the current one
-    Promote(promote::PromoteFlags),
     /// Remove unused local volumes
     Prune(prune::PruneFlags),
     /// Restore a volume from a backup
@@ -94,17 +80,14 @@ impl VolumeCommand {
     pub async fn run(self, client: &Client) -> Result<()> {
         match self {
             Self::Abandon(flags) => flags.run(client).await,
-            Self::Backup(flags) => flags.run(client).await,
-            Self::Backups(flags) => flags.run(client).await,
+            Self::Backup(command) => command.run(client).await,
             Self::Cancel(flags) => flags.run(client).await,
-            Self::Copies(flags) => flags.run(client).await,
+            Self::Copy(command) => command.run(client).await,
             Self::Create(flags) => flags.run(client).await,
-            Self::Discard(flags) => flags.run(client).await,
             Self::Failover(flags) => flags.run(client).await,
             Self::Inspect(flags) => flags.run(client).await,
             Self::Ls(flags) => flags.run(client).await,
             Self::Move(flags) => flags.run(client).await,
-            Self::Promote(flags) => flags.run(client).await,
             Self::Prune(flags) => flags.run(client).await,
             Self::Restore(flags) => flags.run(client).await,
             Self::Rm(flags) => flags.run(client).await,

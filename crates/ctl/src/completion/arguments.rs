@@ -61,8 +61,9 @@ fn add_completer(arg: Arg, parent: &str, name: &str, target: &DaemonTarget) -> A
         ("migrate", "STACK") => &[Kind::DockerStack],
         _ => value_kinds(&value_name),
     };
-    let names_new_object =
-        arg.is_positional() && CREATE_COMMANDS.contains(&name) && kinds != [Kind::Image];
+    // The argument of `volume backup create` is an existing volume.
+    let is_create = CREATE_COMMANDS.contains(&name) && parent != "backup";
+    let names_new_object = arg.is_positional() && is_create && kinds != [Kind::Image];
     if kinds.is_empty() || names_new_object {
         return arg;
     }

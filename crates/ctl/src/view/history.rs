@@ -30,7 +30,7 @@ pub async fn print_log_lines(client: &Client, name: &str, outcome: &DeployOutcom
     let lines = client.recorded_log_lines(&outcome.task_id).await;
     if !lines.is_empty() {
         output::diagnostic(format_args!(
-            "Last log lines of {name} (see 'swarmctl service failures'):"
+            "Last log lines of {name} (see 'swarmctl doctor --since 168h'):"
         ));
     }
     for line in lines {

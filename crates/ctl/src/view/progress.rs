@@ -91,7 +91,7 @@ async fn track_until_final(
             Ok(true) => {}
             Ok(false) => {
                 let mut warnings = waiter.port_warnings().await;
-                warnings.extend(waiter.closed_port_warnings());
+                warnings.extend(waiter.closed_port_warnings().await);
                 warnings.extend(waiter.convergence_warnings());
                 output::warnings(&warnings);
                 if !options.quiet {
@@ -217,5 +217,5 @@ fn rollback_hint(tracked: &[Rollout], target: &WaitTarget, problems: &[Problem])
         return String::new();
     }
 
-    format!("\nTo restore the previous version, run 'swarmctl service rollback {}'.", target.name)
+    format!("\nTo restore the previous revision, run 'swarmctl service rollback {}'.", target.name)
 }

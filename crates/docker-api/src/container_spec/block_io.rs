@@ -4,58 +4,39 @@ use swarm_docker_types::container::{BlockIo, ThrottleDevice, WeightDevice};
 use swarm_docker_types::non_empty;
 use swarm_engine::{DeviceLimit, LimitKind};
 
-use crate::error::Result;
-use crate::fields::Fields;
-
-/// The `HostConfig` key of each kind of limit, with the feature and the setting that Docker's
-/// warning names.
-const KINDS: [(LimitKind, &str, &str, &str); 5] = [
-    (LimitKind::Weight, "BlkioWeightDevice", "Block I/O weight_device", "Weight-device"),
-    (
-        LimitKind::ReadBps,
-        "BlkioDeviceReadBps",
-        "BPS Block I/O read limit",
-        "Block I/O BPS read limit",
-    ),
-    (
-        LimitKind::WriteBps,
-        "BlkioDeviceWriteBps",
-        "BPS Block I/O write limit",
-        "Block I/O BPS write limit",
-    ),
-    (
-        LimitKind::ReadIops,
-        "BlkioDeviceReadIOps",
-        "IOPS Block read limit",
-        "Block I/O IOPS read limit",
-    ),
-    (
-        LimitKind::WriteIops,
-        "BlkioDeviceWriteIOps",
-        "IOPS Block write limit",
-        "Block I/O IOPS write limit",
-    ),
+/// Each kind of limit, with the feature and the setting that Docker's warning names.
+const KINDS: [(LimitKind, &str, &str); 5] = [
+    (LimitKind::Weight, "Block I/O weight_device", "Weight-device"),
+    (LimitKind::ReadBps, "BPS Block I/O read limit", "Block I/O BPS read limit"),
+    (LimitKind::WriteBps, "BPS Block I/O write limit", "Block I/O BPS write limit"),
+    (LimitKind::ReadIops, "IOPS Block read limit", "Block I/O IOPS read limit"),
+    (LimitKind::WriteIops, "IOPS Block write limit", "Block I/O IOPS write limit"),
 ];
 
-pub(super) fn parse(host_config: &mut Fields) -> Result<Vec<DeviceLimit>> {
+pub(super) fn parse(request: &BlockIo) -> Vec<DeviceLimit> {
     let mut limits = Vec::new();
-    for (kind, key, ..) in KINDS {
-        for mut device in host_config.objects(key)? {
-            let value = match kind {
-                LimitKind::Weight => device.number::<u16>("Weight")?.map(u64::from),
-                _ => device.number("Rate")?,
-            };
-            let path = device.string("Path")?.into();
-            limits.push(DeviceLimit { kind, path, value: value.unwrap_or(0) });
+    for WeightDevice { path, weight } in request.weights.iter().flatten() {
+        let value = u64::from(*weight);
+        limits.push(DeviceLimit { kind: LimitKind::Weight, path: path.into(), value });
+    }
+
+    for (kind, devices) in [
+        (LimitKind::ReadBps, &request.read_bps),
+        (LimitKind::WriteBps, &request.write_bps),
+        (LimitKind::ReadIops, &request.read_iops),
+        (LimitKind::WriteIops, &request.write_iops),
+    ] {
+        for ThrottleDevice { path, rate } in devices.iter().flatten() {
+            limits.push(DeviceLimit { kind, path: path.into(), value: *rate });
         }
     }
-    Ok(limits)
+    limits
 }
 
 /// Removes the limits that the kernel does not support, and returns a warning for each kind.
 pub fn discard_unsupported(limits: &mut Vec<DeviceLimit>) -> Vec<String> {
     let mut warnings = Vec::new();
-    for (kind, _, feature, setting) in KINDS {
+    for (kind, feature, setting) in KINDS {
         if limits.iter().any(|limit| limit.kind == kind) && !kind.is_supported() {
             limits.retain(|limit| limit.kind != kind);
             warnings.push(format!(
@@ -106,7 +87,7 @@ mod tests {
             "BlkioDeviceReadBps": rate(1), "BlkioDeviceWriteBps": rate(2),
             "BlkioDeviceReadIOps": rate(3), "BlkioDeviceWriteIOps": null,
         });
-        let limits = parse(&mut Fields::parse(request.to_string().as_bytes()).unwrap()).unwrap();
+        let limits = parse(&serde_json::from_value(request.clone()).unwrap());
         assert_eq!(json!(to_docker(&limits)), request);
     }
 }

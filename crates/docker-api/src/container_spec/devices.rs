@@ -4,10 +4,10 @@
 use std::path::PathBuf;
 
 use swarm_api::{GpuRequest, gpu};
+use swarm_docker_types::container as docker;
 use swarm_engine::cdi;
 
 use crate::error::{Error, Result};
-use crate::fields::Fields;
 
 /// A parsed device request.
 #[derive(Debug, PartialEq, Eq)]
@@ -18,19 +18,17 @@ pub enum DeviceRequest {
     Gpus(Vec<String>, String),
 }
 
-pub(super) fn parse(mut request: Fields) -> Result<DeviceRequest> {
-    let driver = request.string("Driver")?;
-    let names = request.strings("DeviceIDs")?;
-    let count = request.number::<i32>("Count")?.unwrap_or(0);
-    let capabilities = request.string_lists("Capabilities")?;
-    request.reject_if_set("Options")?;
+pub(super) fn parse(request: docker::DeviceRequest) -> Result<DeviceRequest> {
+    let docker::DeviceRequest { driver, count, device_ids, capabilities, .. } = request;
+    let names = device_ids.unwrap_or_default();
+    let capabilities = capabilities.unwrap_or_default();
 
     if count != 0 && !names.is_empty() {
         return Err(Error::invalid("cannot set both Count and DeviceIDs on device request"));
     }
 
     // The Docker CLI sends -1 to request all GPUs.
-    let count = u32::try_from(count).unwrap_or(0);
+    let count = u32::try_from(count.max(0)).unwrap_or(u32::MAX);
     if count > gpu::MAX_COUNT {
         return Err(Error::invalid(format!(
             "invalid Count {count}: expected at most {} devices",
@@ -59,18 +57,15 @@ pub(super) fn parse(mut request: Fields) -> Result<DeviceRequest> {
     Ok(DeviceRequest::Gpus(request.device_names(), error_message))
 }
 
-/// Validates the name of a runtime. There is only one, which also accepts Docker's usual names.
-/// NVIDIA's name adds the GPUs that `env` selects, unless the container has other `requests`.
+/// For NVIDIA's runtime, adds the GPUs that `env` selects, unless the container has other
+/// `requests`.
 pub(super) fn apply_runtime(
     name: &str,
     env: &[String],
     requests: &mut Vec<DeviceRequest>,
 ) -> Result<()> {
-    if ["", super::DEFAULT_RUNTIME, "io.containerd.runc.v2", "swarmd-shim"].contains(&name) {
-        return Ok(());
-    }
     if name != gpu::NVIDIA_RUNTIME {
-        return Err(Error::invalid(format!("unknown or invalid runtime name: {name}")));
+        return Ok(());
     }
 
     if let Some(request) = GpuRequest::for_nvidia_runtime(env).filter(|_| requests.is_empty()) {
@@ -111,7 +106,7 @@ mod tests {
     use super::*;
 
     fn parse_json(request: Value) -> Result<DeviceRequest> {
-        parse(Fields::parse(request.to_string().as_bytes()).unwrap())
+        parse(serde_json::from_value(request).unwrap())
     }
 
     #[test]

@@ -6,12 +6,12 @@ mod short_syntax;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
+use swarm_docker_types::container::{ContainerConfig, HostConfig};
 use swarm_docker_types::wire::decode::DecodeError;
 use swarm_engine::{ContainerSpec, Mount, MountKind, MountOptions, clean_path, mount_flags};
 use swarm_spec::mount::MountError;
 
 use crate::error::{Error, Result};
-use crate::fields::Fields;
 
 /// The reason why a mount is invalid. The messages are Docker's.
 #[derive(Debug, thiserror::Error)]
@@ -55,25 +55,25 @@ pub struct VolumesFrom {
 
 /// Parses all mounts into `spec`.
 pub(super) fn parse(
-    body: &mut Fields,
-    host_config: &mut Fields,
+    config: &ContainerConfig,
+    host_config: &HostConfig,
     spec: &mut ContainerSpec,
 ) -> Result<VolumesFrom> {
     // As in Docker, this driver does not apply to `Mounts`.
-    spec.volume_driver = host_config.string("VolumeDriver")?;
-    for bind in host_config.strings("Binds")? {
-        spec.mounts.push(short_syntax::parse(&bind, &spec.volume_driver)?);
+    spec.volume_driver.clone_from(&host_config.volume_driver);
+    for bind in host_config.binds.iter().flatten() {
+        spec.mounts.push(short_syntax::parse(bind, &spec.volume_driver)?);
     }
 
     let mut tmpfs_targets = BTreeSet::new();
-    for (target, options) in host_config.string_map("Tmpfs")? {
-        let mount = parse_tmpfs(&target, &options)?;
+    for (target, options) in &host_config.tmpfs {
+        let mount = parse_tmpfs(target, options)?;
         tmpfs_targets.insert(mount.target.clone());
         spec.mounts.push(mount);
     }
 
-    for fields in host_config.objects("Mounts")? {
-        let mount = long_syntax::parse(fields)?;
+    for requested in &host_config.mounts {
+        let mount = long_syntax::parse(requested)?;
         // An entry of `Tmpfs` takes precedence.
         if !tmpfs_targets.contains(&mount.target) {
             spec.mounts.push(mount);
@@ -91,7 +91,7 @@ pub(super) fn parse(
 
     // Entries of `Config.Volumes` become anonymous volumes, unless their target is already in use.
     let mut replaceable = BTreeSet::new();
-    for (target, _) in body.named_objects("Volumes")? {
+    for (target, _) in config.volumes.iter().flatten() {
         let target = parse_target(&format!("/{target}"))?;
         if !targets.contains(&target) && replaceable.insert(target.clone()) {
             let options = MountOptions { mode: Some(String::new()), ..MountOptions::default() };
@@ -100,8 +100,8 @@ pub(super) fn parse(
         }
     }
 
-    let containers = host_config.strings("VolumesFrom")?;
-    let containers = containers.iter().map(|text| short_syntax::parse_volumes_from(text));
+    let containers = host_config.volumes_from.iter().flatten();
+    let containers = containers.map(|text| short_syntax::parse_volumes_from(text));
     Ok(VolumesFrom { containers: containers.collect::<Result<_>>()?, replaceable })
 }
 
@@ -142,9 +142,9 @@ mod tests {
     use super::*;
 
     fn parse_mounts(host_config: &Value) -> Result<Vec<Mount>> {
-        let mut host_config = Fields::parse(host_config.to_string().as_bytes()).unwrap();
+        let host_config: HostConfig = serde_json::from_value(host_config.clone()).unwrap();
         let mut spec = ContainerSpec::default();
-        parse(&mut Fields::default(), &mut host_config, &mut spec).map(|_| spec.mounts)
+        parse(&ContainerConfig::default(), &host_config, &mut spec).map(|_| spec.mounts)
     }
 
     #[test]

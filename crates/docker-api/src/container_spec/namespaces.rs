@@ -1,10 +1,10 @@
 //! The PID, IPC, UTS, cgroup and user namespace modes of a container.
 
+use swarm_docker_types::container::HostConfig;
 use swarm_engine::{ContainerSpec, Engine, RuntimeConfig, SharedMemory, Sharing, cgroup};
 use swarm_standalone::host_config::ContainerSettings;
 
 use crate::error::{Error, Result};
-use crate::fields::Fields;
 use crate::version::Version;
 
 /// Prefix of a mode that joins the namespace of another container.
@@ -18,19 +18,19 @@ pub struct UnsetModes {
 }
 
 pub(super) fn parse(
-    host_config: &mut Fields,
+    host_config: &HostConfig,
     spec: &mut ContainerSpec,
     settings: &mut ContainerSettings,
 ) -> Result<UnsetModes> {
     let mut unset = UnsetModes::default();
 
-    match host_config.string("PidMode")?.as_str() {
+    match host_config.pid_mode.as_str() {
         "" | "private" => {}
         "host" => spec.pid = Sharing::Host,
         mode => settings.pid = Some(parse_container_mode("PID", mode)?),
     }
 
-    match host_config.string("IpcMode")?.as_str() {
+    match host_config.ipc_mode.as_str() {
         "" => unset.ipc = true,
         "private" => {}
         "host" => spec.ipc = Sharing::Host,
@@ -39,7 +39,7 @@ pub(super) fn parse(
         mode => spec.shm = SharedMemory::Container(parse_container_mode("IPC", mode)?),
     }
 
-    match host_config.string("UTSMode")?.as_str() {
+    match host_config.uts_mode.as_str() {
         "" => {}
         "host" if has_custom_hostname(spec) => {
             return Err(Error::invalid("conflicting options: hostname and the UTS mode"));
@@ -48,14 +48,14 @@ pub(super) fn parse(
         mode => return Err(invalid_mode("UTS", mode)),
     }
 
-    match host_config.string("CgroupnsMode")?.as_str() {
+    match host_config.cgroupns_mode.as_str() {
         "" => unset.cgroup = true,
         "private" => {}
         "host" => spec.cgroup = Sharing::Host,
         mode => return Err(invalid_mode("cgroup namespace", mode)),
     }
 
-    match host_config.string("UsernsMode")?.as_str() {
+    match host_config.userns_mode.as_str() {
         "" | "host" => Ok(unset),
         mode => Err(invalid_mode("USER", mode)),
     }
@@ -156,9 +156,9 @@ mod tests {
     use super::*;
 
     fn resolved_ipc_mode(mode: &str, api: Version) -> Result<String> {
-        let mut fields = Fields::parse(format!(r#"{{"IpcMode": "{mode}"}}"#).as_bytes()).unwrap();
+        let host_config = HostConfig { ipc_mode: mode.to_owned(), ..HostConfig::default() };
         let mut spec = ContainerSpec::default();
-        let unset = parse(&mut fields, &mut spec, &mut ContainerSettings::default())?;
+        let unset = parse(&host_config, &mut spec, &mut ContainerSettings::default())?;
         unset.apply_defaults(&RuntimeConfig::default(), api, &mut spec);
         Ok(ipc_mode(&spec))
     }

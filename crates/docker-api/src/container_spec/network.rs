@@ -4,6 +4,9 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::str::FromStr;
 
+use swarm_docker_types::container::{
+    ContainerConfig, CreateRequest, EndpointSettings, HostConfig, PortBinding,
+};
 use swarm_engine::ContainerSpec;
 use swarm_spec::hosts::HOST_GATEWAY;
 use swarm_standalone::HOST_NETWORK_LINK_CONFLICT;
@@ -12,8 +15,8 @@ use swarm_standalone::host_config::{
     PortRange, Protocol, is_valid_link_name,
 };
 
+use super::list;
 use crate::error::{Error, Result};
-use crate::fields::Fields;
 
 /// Network modes that select the default bridge network.
 const DEFAULT_BRIDGE_MODES: &[&str] = &["", "default", "bridge"];
@@ -24,12 +27,12 @@ const SYSCTLS_OPTION: &str = "com.docker.network.endpoint.sysctls";
 
 /// Parses the network settings. Returns the networks to connect to, by name or ID.
 pub(super) fn parse(
-    body: &mut Fields,
-    host_config: &mut Fields,
+    request: &CreateRequest,
     spec: &mut ContainerSpec,
     settings: &mut ContainerSettings,
 ) -> Result<Vec<(String, Endpoint)>> {
-    let mode = host_config.string("NetworkMode")?;
+    let CreateRequest { config, host_config, networking_config } = request;
+    let mode = host_config.network_mode.clone();
     settings.network = match mode.as_str() {
         "host" => NetworkMode::Host,
         "none" => NetworkMode::None,
@@ -45,25 +48,24 @@ pub(super) fn parse(
             .map(|name| name.trim_end().to_owned());
     }
 
-    parse_ports(body, host_config, settings)?;
-    settings.dns.nameservers = host_config.strings("Dns")?;
-    settings.dns.search = host_config.strings("DnsSearch")?;
-    settings.dns.options = host_config.strings("DnsOptions")?;
+    parse_ports(config, host_config, settings)?;
+    settings.dns.nameservers = list(&host_config.dns);
+    settings.dns.search = list(&host_config.dns_search);
+    settings.dns.options = list(&host_config.dns_options);
 
-    for line in host_config.strings("ExtraHosts")? {
-        settings.hosts.push(parse_extra_host(&line)?);
+    for line in host_config.extra_hosts.iter().flatten() {
+        settings.hosts.push(parse_extra_host(line)?);
     }
 
-    settings.links = parse_links(host_config.strings("Links")?);
+    settings.links = parse_links(list(&host_config.links));
     check_mode_conflicts(spec, settings)?;
-    if body.flag("NetworkDisabled")? {
+    if config.network_disabled {
         settings.network = NetworkMode::None;
     }
 
     let mut endpoints = Vec::new();
-    for (name, configs) in body.object("NetworkingConfig")?.named_objects("EndpointsConfig")? {
-        let config = configs.into_iter().next().unwrap_or_default();
-        endpoints.push((name, parse_endpoint(config)?));
+    for (name, endpoint) in networking_config.endpoints_config.clone() {
+        endpoints.push((name, parse_endpoint(endpoint)?));
     }
     if settings.network != NetworkMode::Private {
         return Ok(Vec::new());
@@ -71,7 +73,7 @@ pub(super) fn parse(
     put_primary_network_first(&mut endpoints, mode);
 
     // Clients may also set the MAC address in `Config`.
-    if let Some(mac) = parse_mac(&body.string("MacAddress")?)?
+    if let Some(mac) = parse_mac(&config.mac_address)?
         && let Some((_, primary)) = endpoints.first_mut()
     {
         primary.mac = primary.mac.or(Some(mac));
@@ -172,22 +174,22 @@ fn parse_links(specs: Vec<String>) -> Vec<(String, String)> {
 }
 
 /// Parses an `EndpointConfig` object.
-pub fn parse_endpoint(mut config: Fields) -> Result<Endpoint> {
-    let mut ipam = config.object("IPAMConfig")?;
-    let options = config.string_map("DriverOpts")?;
-    let interface = parse_interface(&options, config.number("GwPriority")?.unwrap_or(0))?;
-    let link_local = ipam.strings("LinkLocalIPs")?;
+pub fn parse_endpoint(config: EndpointSettings) -> Result<Endpoint> {
+    let ipam = config.ipam_config.unwrap_or_default();
+    let options = config.driver_opts.unwrap_or_default();
+    let interface = parse_interface(&options, config.gw_priority)?;
 
     Ok(Endpoint {
-        aliases: config.strings("Aliases")?,
-        links: parse_links(config.strings("Links")?),
-        static_ipv4: parse_address(&ipam.string("IPv4Address")?, "IPv4")?,
-        static_ipv6: parse_address(&ipam.string("IPv6Address")?, "IPv6")?,
-        link_local: link_local
+        aliases: config.aliases.unwrap_or_default(),
+        links: parse_links(config.links.unwrap_or_default()),
+        static_ipv4: parse_address(&ipam.ipv4_address, "IPv4")?,
+        static_ipv6: parse_address(&ipam.ipv6_address, "IPv6")?,
+        link_local: ipam
+            .link_local_ips
             .iter()
             .filter_map(|text| parse_address(text, "link-local IP").transpose())
             .collect::<Result<_>>()?,
-        mac: parse_mac(&config.string("MacAddress")?)?,
+        mac: parse_mac(&config.mac_address)?,
         interface,
         options,
         ..Endpoint::default()
@@ -237,26 +239,24 @@ fn parse_address<A: FromStr>(text: &str, kind: &str) -> Result<Option<A>> {
 
 /// Parses the exposed and published ports into `settings`.
 fn parse_ports(
-    body: &mut Fields,
-    host_config: &mut Fields,
+    config: &ContainerConfig,
+    host_config: &HostConfig,
     settings: &mut ContainerSettings,
 ) -> Result<()> {
-    settings.publish_all = host_config.flag("PublishAllPorts")?;
-    for (name, _) in body.named_objects("ExposedPorts")? {
-        settings.exposed.push(parse_port(&name)?);
+    settings.publish_all = host_config.publish_all_ports;
+    for name in config.exposed_ports.keys() {
+        settings.exposed.push(parse_port(name)?);
     }
 
-    for (name, mut bindings) in host_config.named_objects("PortBindings")? {
+    for (name, mut bindings) in host_config.port_bindings.clone() {
         let (target, protocol) = parse_port(&name)?;
 
         // A port without bindings is published on a dynamically assigned host port.
         if bindings.is_empty() {
-            bindings.push(Fields::default());
+            bindings.push(PortBinding::default());
         }
 
-        for mut binding in bindings {
-            let ip = binding.string("HostIp")?;
-            let range = binding.string("HostPort")?;
+        for PortBinding { host_ip: ip, host_port: range } in bindings {
             let host_ip = match ip.as_str() {
                 "" => None,
                 ip => Some(ip.parse::<IpAddr>().map_err(|_| {

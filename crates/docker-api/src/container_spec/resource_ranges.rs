@@ -3,10 +3,9 @@
 
 use std::ops::RangeInclusive;
 
-use serde_json::Value;
+use swarm_docker_types::container::Resources;
 
 use crate::error::{Error, Result};
-use crate::fields::Fields;
 
 /// Smallest memory limit or reservation in bytes.
 const MIN_MEMORY: i64 = 6 << 20;
@@ -15,18 +14,11 @@ const CPU_PERIODS: RangeInclusive<i64> = 1_000..=1_000_000;
 /// Smallest CFS quota that the kernel accepts, in microseconds.
 const MIN_CPU_QUOTA: i64 = 1_000;
 
-/// Validates the requested values without consuming them. Type errors are reported when the values
-/// are parsed.
-pub(super) fn validate(request: &Fields) -> Result<()> {
-    let shares = peek_number(request, "CpuShares");
+/// Validates the requested values.
+pub(super) fn validate(request: &Resources) -> Result<()> {
+    let shares = request.cpu_shares;
     if shares < 0 {
         let message = format!("invalid CPU shares ({shares}): value must be a positive integer");
-        return Err(Error::invalid(message));
-    }
-
-    if peek_number(request, "IOMaximumBandwidth") != 0 || peek_number(request, "IOMaximumIOps") != 0
-    {
-        let message = "invalid option: QoS maximum bandwidth and IOPs are not supported on linux";
         return Err(Error::invalid(message));
     }
 
@@ -36,14 +28,9 @@ pub(super) fn validate(request: &Fields) -> Result<()> {
     }
 }
 
-/// Returns an integer field without consuming it, or 0 if it is missing or has another type.
-pub(super) fn peek_number(request: &Fields, key: &str) -> i64 {
-    request.peek(key).and_then(Value::as_i64).unwrap_or(0)
-}
-
-fn memory_error(request: &Fields) -> Option<&'static str> {
-    let memory = peek_number(request, "Memory");
-    let reservation = peek_number(request, "MemoryReservation");
+fn memory_error(request: &Resources) -> Option<&'static str> {
+    let memory = request.memory;
+    let reservation = request.memory_reservation;
 
     if memory != 0 && memory < MIN_MEMORY {
         Some("Minimum memory limit allowed is 6MB")
@@ -56,12 +43,12 @@ fn memory_error(request: &Fields) -> Option<&'static str> {
     }
 }
 
-fn cpu_error(request: &Fields) -> Option<&'static str> {
-    let nano_cpus = peek_number(request, "NanoCpus");
-    let period = peek_number(request, "CpuPeriod");
-    let quota = peek_number(request, "CpuQuota");
-    let realtime_period = peek_number(request, "CpuRealtimePeriod");
-    let realtime_runtime = peek_number(request, "CpuRealtimeRuntime");
+fn cpu_error(request: &Resources) -> Option<&'static str> {
+    let nano_cpus = request.nano_cpus;
+    let period = request.cpu_period;
+    let quota = request.cpu_quota;
+    let realtime_period = request.cpu_realtime_period;
+    let realtime_runtime = request.cpu_realtime_runtime;
 
     if nano_cpus > 0 && period > 0 {
         Some("Conflicting options: Nano CPUs and CPU Period cannot both be set")

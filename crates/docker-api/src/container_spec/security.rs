@@ -1,45 +1,44 @@
 //! Parses container security settings: privileges, devices and the parent cgroup.
+//!
+//! In Docker: <https://github.com/moby/moby/blob/v28.5.2/daemon/daemon_unix.go>.
 
-use serde_json::Value;
 use swarm_api::host_access;
+use swarm_docker_types::container::{DeviceMapping, HostConfig};
 use swarm_engine::{
     ContainerSpec, Device, DeviceFile, DeviceRule, RestrictedPaths, Seccomp, TerminalSize,
 };
 
-use super::optional_strings;
+use super::list;
 use crate::error::{Error, Result};
-use crate::fields::Fields;
 
-pub(super) fn parse(host_config: &mut Fields, spec: &mut ContainerSpec) -> Result<()> {
-    spec.privileged = host_config.flag("Privileged")?;
-    spec.cap_add = host_config.strings("CapAdd")?;
-    spec.cap_drop = host_config.strings("CapDrop")?;
-    spec.read_only = host_config.flag("ReadonlyRootfs")?;
-    spec.groups = host_config.strings("GroupAdd")?;
-    spec.sysctls = host_config.string_map("Sysctls")?;
-    spec.init = host_config.flag("Init")?;
+pub(super) fn parse(host_config: &HostConfig, spec: &mut ContainerSpec) -> Result<()> {
+    spec.privileged = host_config.privileged;
+    spec.cap_add = list(&host_config.cap_add);
+    spec.cap_drop = list(&host_config.cap_drop);
+    spec.read_only = host_config.readonly_rootfs;
+    spec.groups = list(&host_config.group_add);
+    spec.sysctls.clone_from(&host_config.sysctls);
+    spec.init = host_config.init.unwrap_or(false);
 
-    spec.devices =
-        host_config.objects("Devices")?.into_iter().map(parse_device).collect::<Result<_>>()?;
-    spec.device_rules = host_config
-        .strings("DeviceCgroupRules")?
-        .iter()
-        .map(|rule| parse_device_rule(rule))
-        .collect::<Result<_>>()?;
+    spec.devices = list(&host_config.devices).into_iter().map(parse_device).collect();
+    for rule in host_config.device_cgroup_rules.iter().flatten() {
+        spec.device_rules.push(parse_device_rule(rule)?);
+    }
 
     // The Docker CLI sends empty lists for `systempaths=unconfined`.
     spec.restricted_paths = RestrictedPaths {
-        masked: optional_strings(host_config, "MaskedPaths")?,
-        read_only: optional_strings(host_config, "ReadonlyPaths")?,
+        masked: host_config.masked_paths.clone(),
+        read_only: host_config.readonly_paths.clone(),
     };
-    for option in host_config.strings("SecurityOpt")? {
-        apply_security_opt(&option, spec)?;
+    for option in host_config.security_opt.iter().flatten() {
+        apply_security_opt(option, spec)?;
     }
 
-    spec.cgroup_parent = host_config.string("CgroupParent")?;
-    spec.console = parse_console_size(&host_config.take("ConsoleSize"));
+    spec.cgroup_parent.clone_from(&host_config.cgroup_parent);
+    let [rows, columns] = host_config.console_size;
+    spec.console = TerminalSize { rows, columns };
 
-    let isolation = host_config.string("Isolation")?;
+    let isolation = &host_config.isolation;
     if !isolation.is_empty() && !isolation.eq_ignore_ascii_case("default") {
         let message = format!("invalid isolation ({isolation}): linux only supports 'default'");
         return Err(Error::invalid(message));
@@ -48,26 +47,17 @@ pub(super) fn parse(host_config: &mut Fields, spec: &mut ContainerSpec) -> Resul
     Ok(())
 }
 
-/// Parses a `[height, width]` console size.
-pub fn parse_console_size(value: &Value) -> TerminalSize {
-    let dimension = |index: usize| {
-        let dimension = value.get(index).and_then(Value::as_u64).unwrap_or(0);
-        u16::try_from(dimension).unwrap_or(u16::MAX)
-    };
-    TerminalSize { rows: dimension(0), columns: dimension(1) }
-}
+fn parse_device(device: DeviceMapping) -> Device {
+    let source = device.path_on_host;
+    let target = device.path_in_container;
+    let access = device.cgroup_permissions;
 
-fn parse_device(mut device: Fields) -> Result<Device> {
-    let source = device.string("PathOnHost")?;
-    let target = device.string("PathInContainer")?;
-    let access = device.string("CgroupPermissions")?;
-
-    Ok(Device {
+    Device {
         target: if target.is_empty() { source.clone().into() } else { target.into() },
         source: source.into(),
         access: if access.is_empty() { "rwm".to_owned() } else { access },
         file: DeviceFile::default(),
-    })
+    }
 }
 
 /// Parses a device cgroup rule such as `c 7:* rwm`.

@@ -1,3 +1,4 @@
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use swarm_engine::{MountKind, Seccomp};
@@ -33,6 +34,25 @@ fn accepts_default_docker_run_request() {
         (&["true".to_owned()][..], &None)
     );
     assert_eq!(request.settings.request["Config"]["AttachStdout"], true);
+}
+
+#[test]
+fn echoes_fields_in_any_case_and_without_credentials() {
+    let request = parse(json!({
+        "image": "busybox", "env": ["KEY=hunter2"], "exposedports": {"80": null},
+        "hostconfig": {
+            "networkmode": "app", "memory": 8 << 20, "consolesize": [24],
+            "blkiodevicereadbps": [{"path": "/dev/sda", "rate": 1}],
+            "logconfig": {"config": {"token": "hunter2"}},
+        },
+    }));
+    let ContainerCreate { spec, settings, .. } = request.unwrap();
+
+    assert_eq!((spec.resources.memory, spec.resources.block_io.len()), (Some(8 << 20), 1));
+    assert_eq!(settings.request["Config"]["ExposedPorts"], json!({"80": {}}));
+    assert_eq!(settings.request["HostConfig"]["NetworkMode"], "app");
+    assert_eq!(settings.request["HostConfig"]["ConsoleSize"], json!([24, 0]));
+    assert!(!settings.request.to_string().contains("hunter2"));
 }
 
 #[test]
@@ -98,7 +118,6 @@ fn rejects_unsupported_and_invalid_options() {
         (json!({"LogConfig": {"Type": "asdf"}}), "no log driver named 'asdf'"),
         (json!({"MemorySwap": 1000}), "Memory limit"),
         (json!({"PortBindings": {"80": [{"HostPort": "9-1"}]}}), "\"9-1\""),
-        (json!({"Runtime": "gvisor"}), "gvisor"),
         (json!({"OomScoreAdj": 1001}), "Invalid value 1001, range for oom score adj"),
         (json!({"Memory": 6_291_455}), "Minimum memory limit allowed is 6MB"),
         (json!({"MemoryReservation": 1024}), "Minimum memory reservation allowed is 6MB"),

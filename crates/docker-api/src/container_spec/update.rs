@@ -1,12 +1,12 @@
 //! Parses the request body of `/containers/{id}/update`.
 
 use axum::http::StatusCode;
+use swarm_docker_types::container as docker;
 use swarm_engine::Resources;
 use swarm_standalone::restart::RestartPolicy;
 
 use super::limits::parse_resources;
 use super::parse_restart_policy;
-use super::resource_ranges::peek_number;
 use crate::error::{Error, Result};
 use crate::fields::Fields;
 use crate::version::Version;
@@ -30,12 +30,10 @@ pub fn parse_update(
     current: &Resources,
     auto_remove: bool,
 ) -> Result<ContainerUpdate> {
-    let restart = match body.optional_object("RestartPolicy")? {
-        Some(policy) if policy.peek("Name").is_some_and(|name| name != "") => {
-            Some(parse_restart_policy(policy)?)
-        }
-        _ => None,
-    };
+    let policy: docker::RestartPolicy = body.object("RestartPolicy")?.decode()?;
+    let mut request: docker::Resources = body.decode()?;
+
+    let restart = if policy.name.is_empty() { None } else { Some(parse_restart_policy(&policy)?) };
     if auto_remove && restart.is_some_and(|policy| policy != RestartPolicy::Never) {
         let message =
             "Restart policy cannot be updated because AutoRemove is enabled for the container";
@@ -46,31 +44,31 @@ pub fn parse_update(
     let default_swap = current.memory.map(|memory| memory.cast_signed().saturating_mul(2));
     let mut current =
         Resources { memory_swap: current.memory_swap.or(default_swap), ..current.clone() };
-    if let Some(message) = find_conflict(&body, &current) {
+    if let Some(message) = find_conflict(&request, &current) {
         return Err(Error::new(StatusCode::CONFLICT, message));
     }
 
     // Unlike in a create request, 0 removes the limit.
-    if let Some(limit) = body.number::<i64>("PidsLimit")?
+    if let Some(limit) = request.pids_limit.take()
         && version >= OPTIONAL_PIDS_LIMIT
     {
         current.pids = Some(limit.max(0));
     }
 
-    Ok(ContainerUpdate { resources: parse_resources(&mut body, current)?, restart })
+    Ok(ContainerUpdate { resources: parse_resources(&request, current)?, restart })
 }
 
 /// Returns the message for a requested limit that conflicts with a current one.
-fn find_conflict(body: &Fields, current: &Resources) -> Option<String> {
+fn find_conflict(request: &docker::Resources, current: &Resources) -> Option<String> {
     let has_quota = current.cpu_quota.is_some_and(|quota| quota > 0);
     let cpu_conflicts = [
-        ("NanoCpus", "Nano CPUs", current.cpu_period.is_some(), "CPU Period"),
-        ("NanoCpus", "Nano CPUs", has_quota, "CPU Quota"),
-        ("CpuPeriod", "CPU Period", current.nano_cpus.is_some(), "NanoCPUs"),
-        ("CpuQuota", "CPU Quota", current.nano_cpus.is_some(), "NanoCPUs"),
+        (request.nano_cpus, "Nano CPUs", current.cpu_period.is_some(), "CPU Period"),
+        (request.nano_cpus, "Nano CPUs", has_quota, "CPU Quota"),
+        (request.cpu_period, "CPU Period", current.nano_cpus.is_some(), "NanoCPUs"),
+        (request.cpu_quota, "CPU Quota", current.nano_cpus.is_some(), "NanoCPUs"),
     ];
-    for (key, requested, is_set, existing) in cpu_conflicts {
-        if is_set && peek_number(body, key) > 0 {
+    for (value, requested, is_set, existing) in cpu_conflicts {
+        if is_set && value > 0 {
             return Some(format!(
                 "Conflicting options: {requested} cannot be updated as {existing} has already \
                  been set"
@@ -78,9 +76,9 @@ fn find_conflict(body: &Fields, current: &Resources) -> Option<String> {
         }
     }
 
-    let memory = peek_number(body, "Memory");
+    let memory = request.memory;
     let exceeds_swap = current.memory_swap.is_some_and(|swap| swap > 0 && memory > swap);
-    if exceeds_swap && peek_number(body, "MemorySwap") == 0 {
+    if exceeds_swap && request.memory_swap == 0 {
         let message = "Memory limit should be smaller than already set memoryswap limit, update \
                        the memoryswap at the same time";
         return Some(message.to_owned());

@@ -5,12 +5,13 @@
 
 /// `swarmctl` commands and their Docker equivalents. Commands that Docker does not have are not
 /// listed.
-const EQUIVALENTS: [(&str, &str); 11] = [
+const EQUIVALENTS: [(&str, &str); 12] = [
     ("swarmctl info", "docker info"),
     ("swarmctl init", "docker swarm init"),
     ("swarmctl join", "docker swarm join"),
-    ("swarmctl leave", "docker swarm leave"),
-    ("swarmctl unlock", "docker swarm unlock"),
+    ("swarmctl cluster join-token", "docker swarm join-token"),
+    ("swarmctl cluster leave", "docker swarm leave"),
+    ("swarmctl cluster unlock", "docker swarm unlock"),
     ("swarmctl node ", "docker node "),
     ("swarmctl image rm", "docker image rm"),
     ("swarmctl service ps", "docker service ps"),
@@ -33,7 +34,7 @@ mod tests {
     #[test]
     fn suggests_docker_commands_if_they_exist() {
         for (command, expected) in [
-            ("swarmctl join-token worker", "docker swarm join-token worker"),
+            ("swarmctl cluster join-token worker", "docker swarm join-token worker"),
             ("swarmctl node demote m2", "docker node demote m2"),
             ("swarmctl network update --add-subnet", "swarmctl network update --add-subnet"),
         ] {

@@ -1,4 +1,6 @@
 //! Media type and syntax checks for JSON request bodies, with Docker's error messages.
+//!
+//! In Docker: <https://github.com/moby/moby/blob/v28.5.2/api/server/httputils/httputils.go>.
 
 use axum::http::HeaderValue;
 use serde::Deserialize;

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Json;
+use swarm_docker_types::container::ContainerConfig;
 use swarm_docker_types::response::IdResponse;
 use swarm_image::{Empty, ImageConfig, NewImage, Origin};
 use swarm_standalone::host_config::ContainerSettings;
@@ -25,7 +26,7 @@ pub async fn commit(
 ) -> Result<(StatusCode, Json<IdResponse>)> {
     let container = containers::find(&api, query.get("container"))?;
     let inherited = api.engine().inherited_config(&container.id).await?;
-    let config = parse_config(body)?.with_defaults(inherited);
+    let config = parse_config(body.decode()?)?.with_defaults(inherited);
     let mut config = swarm_builder::apply_changes(config, &query.get_all("changes"))?;
     for (port, protocol) in ContainerSettings::from_container(&container).exposed {
         config.exposed_ports.insert(format!("{port}/{}", protocol.name()), Empty {});
@@ -60,28 +61,23 @@ pub async fn commit(
 }
 
 /// Parses the request body, which overrides the container's configuration in the new image.
-fn parse_config(mut body: Fields) -> Result<ImageConfig> {
+fn parse_config(config: ContainerConfig) -> Result<ImageConfig> {
+    let healthcheck = config.healthcheck.as_ref().map(parse_healthcheck).transpose()?;
     Ok(ImageConfig {
-        user: body.string("User")?,
-        exposed_ports: read_keys(&mut body, "ExposedPorts")?,
-        env: body.strings("Env")?,
-        entrypoint: body.strings("Entrypoint")?,
-        cmd: body.strings("Cmd")?,
-        volumes: read_keys(&mut body, "Volumes")?,
-        working_dir: body.string("WorkingDir")?,
-        labels: body.string_map("Labels")?,
-        stop_signal: body.string("StopSignal")?,
-        healthcheck: body
-            .optional_object("Healthcheck")?
-            .map(parse_healthcheck)
-            .transpose()?
-            .as_ref()
-            .map(Into::into),
+        user: config.user,
+        exposed_ports: key_set(config.exposed_ports),
+        env: config.env,
+        entrypoint: config.entrypoint.unwrap_or_default(),
+        cmd: config.cmd.unwrap_or_default(),
+        volumes: key_set(config.volumes.unwrap_or_default()),
+        working_dir: config.working_dir,
+        labels: config.labels,
+        stop_signal: config.stop_signal,
+        healthcheck: healthcheck.as_ref().map(Into::into),
         ..ImageConfig::default()
     })
 }
 
-/// Reads a set, which Docker encodes as a map with empty objects as values.
-fn read_keys(body: &mut Fields, key: &str) -> Result<BTreeMap<String, Empty>> {
-    Ok(body.named_objects(key)?.into_iter().map(|(name, _)| (name, Empty {})).collect())
+fn key_set<T>(map: BTreeMap<String, T>) -> BTreeMap<String, Empty> {
+    map.into_keys().map(|name| (name, Empty {})).collect()
 }

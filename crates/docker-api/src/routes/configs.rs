@@ -61,6 +61,7 @@ pub async fn update(
 
 /// `DELETE /configs/{id}`
 pub async fn remove(State(api): State<Api>, Path(config): Path<String>) -> Result<StatusCode> {
-    call!(api, remove_config, RemoveConfigRequest { config })?;
+    call!(api, remove_config, RemoveConfigRequest { config })
+        .map_err(Error::with_removal_rpc_code)?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -33,7 +33,9 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use futures::{StreamExt, future};
 use swarm_api::time::{to_nanos, unix_nanos};
-use swarm_docker_types::container::{ContainerSummary, EndpointSettings, MountPoint};
+use swarm_docker_types::container::{
+    ContainerSummary, EndpointSettings, HealthSummary, MountPoint,
+};
 use swarm_docker_types::time::{parse, rfc3339};
 use swarm_engine::{ContainerState, EngineError, LogLine, LogOptions, LogStream, Phase};
 use swarm_spec::filter::{BOOL_VALUES, FilterSet, Patterns, is_true};
@@ -45,7 +47,7 @@ use crate::list;
 use crate::logs::{LogFormat, LogQuery, details_prefix};
 use crate::query::Query;
 use crate::route::Path;
-use crate::version::Version;
+use crate::version::{DOCKER_29, Version};
 
 use container_images::{AncestorFilter, MovedTags};
 pub use create::resolve_network;
@@ -168,6 +170,12 @@ pub async fn list(
         }
         if version < LISTS_ANNOTATIONS {
             summary.host_config.annotations.clear();
+        }
+        if version >= DOCKER_29 {
+            summary.health = Some(HealthSummary {
+                status: inspect::health_name(container.reported_health()).to_owned(),
+                failing_streak: container.health_log.failing_streak,
+            });
         }
         list::write_json(buffer, &summary);
     }))

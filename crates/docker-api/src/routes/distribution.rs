@@ -20,6 +20,13 @@ pub async fn inspect(
     Path(reference): Path<String>,
     headers: HeaderMap,
 ) -> Result<Json<DistributionInspect>> {
+    // Clients append the digest to the reference, and `sha256:ID@DIGEST` names no image. The status
+    // and the message are Docker's.
+    if swarm_reference::is_image_id(reference.trim_start_matches("sha256:")) {
+        let message = "no manifest found for full image ID";
+        return Err(Error::new(StatusCode::INTERNAL_SERVER_ERROR, message));
+    }
+
     let auth = registry_auth::for_image(&headers, &reference)?;
     let request = ResolveImageRequest { reference, auth, local_only: false };
     let resolved = api.client().images().resolve_image(request).await?.into_inner();

@@ -134,22 +134,19 @@ fn selects_only_recorded(filters: &FilterSet) -> bool {
         && kinds.iter().all(|kind| kind != "network" && KINDS.contains(&kind.as_str()))
 }
 
-/// Returns the first format in the `Accept` header that the version has.
+/// Returns the first known format in the `Accept` header, or the default of the version.
 fn negotiate_content_type(version: Version, headers: &HeaderMap) -> &'static str {
-    if version < DOCKER_29 {
-        return "application/json";
-    }
-
     let values = headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
     for accepted in values.flat_map(|value| value.split([',', ';'])) {
         match accepted.trim() {
             JSON_SEQUENCE => return JSON_SEQUENCE,
-            JSON_LINES if version >= Version::new(1, 53) => return JSON_LINES,
-            NDJSON => break,
+            JSON_LINES => return JSON_LINES,
+            NDJSON => return NDJSON,
             _ => {}
         }
     }
-    NDJSON
+
+    if version < DOCKER_29 { "application/json" } else { JSON_LINES }
 }
 
 /// Streams live events. As in Docker, a slow client misses events but remains connected.

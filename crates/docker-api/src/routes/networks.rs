@@ -3,7 +3,7 @@
 
 mod connect;
 mod inspect;
-mod local;
+pub mod local;
 mod lookup;
 mod predefined;
 mod spec;
@@ -199,7 +199,8 @@ pub async fn remove(
     }
 
     audit.delegate_to_grpc();
-    call!(api, remove_network, RemoveNetworkRequest { network: network.id.clone() })?;
+    call!(api, remove_network, RemoveNetworkRequest { network: network.id.clone() })
+        .map_err(Error::with_rpc_code)?;
     Ok(StatusCode::NO_CONTENT)
 }
 

@@ -18,11 +18,35 @@ use crate::error::{Error, Result};
 use crate::fields::Fields;
 use crate::query::Query;
 use crate::route::Path;
+use crate::version::server_version;
 
 /// Fetches the cluster's root CAs. Clients compare them with each node's trust root.
 async fn fetch_root_cas(api: &Api) -> Result<RootCas> {
     let cluster = call!(api, get_cluster, GetClusterRequest {})?.cluster.unwrap_or_default();
     Ok(RootCas::new(cluster.root_ca.as_ref()))
+}
+
+/// Converts a node. Its architecture and version have the same form as in the node's `/info`.
+fn to_json(mut node: Node, roots: &RootCas) -> json::Node {
+    if let Some(description) = &mut node.description {
+        if let Some(platform) = &mut description.platform {
+            platform.architecture = kernel_architecture(&platform.architecture).to_owned();
+        }
+        if let Some(engine) = &mut description.engine {
+            engine.version = server_version(&engine.version);
+        }
+    }
+
+    node_with_roots(&node, roots)
+}
+
+/// Returns what `uname -m` prints for an OCI architecture.
+fn kernel_architecture(architecture: &str) -> &str {
+    match architecture {
+        "amd64" => "x86_64",
+        "arm64" => "aarch64",
+        other => other,
+    }
 }
 
 /// `GET /nodes`
@@ -31,8 +55,8 @@ pub async fn list(State(api): State<Api>, query: Query) -> Result<Json<Vec<json:
     let request = list_request(&filters)?;
     let (response, roots) =
         try_join(async { call!(api, list_nodes, request) }, fetch_root_cas(&api)).await?;
-    let nodes = response.nodes.iter().filter(|node| matches_filters(node, &filters));
-    Ok(Json(nodes.map(|node| node_with_roots(node, &roots)).collect()))
+    let nodes = response.nodes.into_iter().filter(|node| matches_filters(node, &filters));
+    Ok(Json(nodes.map(|node| to_json(node, &roots)).collect()))
 }
 
 fn list_request(filters: &FilterSet) -> Result<ListNodesRequest> {
@@ -46,7 +70,7 @@ fn parse_role(name: &str) -> Result<i32> {
     match [NodeRole::Worker, NodeRole::Manager].into_iter().find(|role| json::role(*role) == name) {
         Some(role) => Ok(role.into()),
         None => {
-            let message = format!("invalid role filter '{name}': expected worker or manager");
+            let message = format!("Invalid role filter: '{name}': expected worker or manager");
             Err(Error::invalid(message))
         }
     }
@@ -66,7 +90,7 @@ pub async fn inspect(State(api): State<Api>, Path(node): Path<String>) -> Result
     let request = GetNodeRequest { node };
     let (response, roots) =
         try_join(async { call!(api, get_node, request) }, fetch_root_cas(&api)).await?;
-    Ok(Json(node_with_roots(&response.node.unwrap_or_default(), &roots)))
+    Ok(Json(to_json(response.node.unwrap_or_default(), &roots)))
 }
 
 /// `POST /nodes/{id}/update`
@@ -78,13 +102,15 @@ pub async fn update(
 ) -> Result<()> {
     let version = Some(query.object_version("node")?);
     let spec = Some(body.convert::<NodeSpec>()?);
-    call!(api, update_node, UpdateNodeRequest { node_id, version, spec })?;
+    call!(api, update_node, UpdateNodeRequest { node_id, version, spec })
+        .map_err(Error::with_rpc_code)?;
     Ok(())
 }
 
 /// `DELETE /nodes/{id}`
 pub async fn remove(State(api): State<Api>, Path(node): Path<String>, query: Query) -> Result<()> {
-    call!(api, remove_node, RemoveNodeRequest { node, force: query.flag("force") })?;
+    call!(api, remove_node, RemoveNodeRequest { node, force: query.flag("force") })
+        .map_err(Error::with_rpc_code)?;
     Ok(())
 }
 
@@ -117,5 +143,22 @@ mod tests {
             let filters = query.filters(&["label", "membership", "node.label"]).unwrap();
             assert_eq!(matches_filters(&node, &filters), expected, "{text}");
         }
+    }
+
+    #[test]
+    fn architecture_and_version_are_those_of_info() {
+        let description = NodeDescription {
+            platform: Some(swarm_api::Platform {
+                architecture: "amd64".into(),
+                os: "linux".into(),
+            }),
+            engine: Some(EngineDescription { version: "0.1.0".into(), ..Default::default() }),
+            ..NodeDescription::default()
+        };
+        let node = Node { description: Some(description), ..Node::default() };
+
+        let node = serde_json::to_value(to_json(node, &RootCas::default())).unwrap();
+        assert_eq!(node["Description"]["Platform"]["Architecture"], "x86_64");
+        assert_eq!(node["Description"]["Engine"]["EngineVersion"], server_version("0.1.0"));
     }
 }

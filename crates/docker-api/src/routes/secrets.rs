@@ -61,6 +61,7 @@ pub async fn update(
 
 /// `DELETE /secrets/{id}`
 pub async fn remove(State(api): State<Api>, Path(secret): Path<String>) -> Result<StatusCode> {
-    call!(api, remove_secret, RemoveSecretRequest { secret })?;
+    call!(api, remove_secret, RemoveSecretRequest { secret })
+        .map_err(Error::with_removal_rpc_code)?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -1,6 +1,6 @@
 //! `/services`: swarm services.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use axum::Extension;
@@ -8,12 +8,12 @@ use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Json, Response};
 use futures::future::try_join;
-use swarm_api::time::to_proto;
-use swarm_api::{Filters, Service, ServiceCounts, ServiceSpec, defaults};
+use swarm_api::{Filters, Service, ServiceCounts, ServiceSpec, Task};
 use swarm_client::call;
 use swarm_docker_types::attachment::Networks;
-use swarm_docker_types::service::{self as json, ServiceResponse, service as to_json, status};
+use swarm_docker_types::service::{self as json, ServiceResponse, status};
 use swarm_docker_types::spec;
+use swarm_docker_types::submitted::{self, Defaults, TaskTemplates};
 use swarm_docker_types::wire::Mirror;
 use swarm_rpc::{
     CreateServiceRequest, GetServiceRequest, ListNetworksRequest, ListServicesRequest, LogSelector,
@@ -22,6 +22,7 @@ use swarm_rpc::{
 use swarm_spec::volume_credentials::redact_service;
 
 use super::distribution::keep_deployed_digest;
+use super::networks::local;
 use crate::api::Api;
 use crate::error::{Error, Result};
 use crate::fields::Fields;
@@ -40,6 +41,14 @@ const MAX_ID_FILTERS: usize = 64;
 pub async fn fetch_networks(api: &Api) -> Result<Networks> {
     let response = call!(api, list_networks, ListNetworksRequest::default())?;
     Ok(Networks::new(&response.networks))
+}
+
+/// Fetches the task templates of the services that `tasks` belong to.
+pub async fn fetch_templates(api: &Api, tasks: &[Task]) -> Result<TaskTemplates> {
+    let ids: BTreeSet<&String> = tasks.iter().map(|task| &task.service_id).collect();
+    let ids: Vec<&String> = ids.into_iter().collect();
+    let request = ListServicesRequest { omit_history: true, ..ListServicesRequest::default() };
+    Ok(TaskTemplates::new(fetch(api, request, &ids).await?))
 }
 
 /// `GET /services`
@@ -83,14 +92,15 @@ pub async fn list(State(api): State<Api>, query: Query) -> Result<Response> {
     }))
 }
 
-/// Fetches, serializes and caches the services in `ids`, a subset of the results of `base_request`.
-async fn fetch_and_cache(
+/// Fetches at least the services in `ids`, a subset of the results of `base_request`. They are
+/// redacted if the caller is restricted.
+async fn fetch(
     api: &Api,
     base_request: ListServicesRequest,
     ids: &[&String],
-) -> Result<HashMap<String, Arc<str>>> {
+) -> Result<Vec<Service>> {
     if ids.is_empty() {
-        return Ok(HashMap::new());
+        return Ok(Vec::new());
     }
 
     let mut request = ListServicesRequest { versions_only: false, ..base_request };
@@ -104,15 +114,28 @@ async fn fetch_and_cache(
             redact_service(service);
         }
     }
+    Ok(services)
+}
+
+/// Fetches, serializes and caches the services in `ids`, a subset of the results of `base_request`.
+async fn fetch_and_cache(
+    api: &Api,
+    base_request: ListServicesRequest,
+    ids: &[&String],
+) -> Result<HashMap<String, Arc<str>>> {
+    if ids.is_empty() {
+        return Ok(HashMap::new());
+    }
+
+    let services = fetch(api, base_request, ids).await?;
 
     // Fetch the networks after the services, so that every referenced network is included.
     let networks = fetch_networks(api).await?;
 
     let mut serialized = HashMap::new();
-    for mut service in services {
-        omit_spec_defaults(&mut service);
+    for service in services {
         let mut buffer = Vec::new();
-        list::write_json(&mut buffer, &to_json(&service, &networks));
+        list::write_json(&mut buffer, &submitted::service(&service, &networks, Defaults::Omit));
         let json: Arc<str> = String::from_utf8_lossy(&buffer).into();
 
         api.service_cache().insert(&service, &json);
@@ -134,20 +157,6 @@ fn append_service(out: &mut Vec<u8>, json: &str, counts: Option<&ServiceCounts>)
     }
 }
 
-fn omit_spec_defaults(service: &mut Service) {
-    for spec in [&mut service.spec, &mut service.previous_spec].into_iter().flatten() {
-        spec.omit_defaults();
-    }
-}
-
-/// Inserts the only default that a stored spec lacks.
-fn insert_restart_delay(service: &mut Service) {
-    let task = service.spec.as_mut().and_then(|spec| spec.task.as_mut());
-    if let Some(restart) = task.and_then(|task| task.restart.as_mut()) {
-        restart.delay.get_or_insert_with(|| to_proto(defaults::RESTART_DELAY));
-    }
-}
-
 /// Fetches a service by name or ID, redacted if the caller is restricted.
 async fn find(api: &Api, reference: &str) -> Result<Service> {
     let request = GetServiceRequest { service: reference.to_owned() };
@@ -164,13 +173,9 @@ pub async fn inspect(
     Path(id): Path<String>,
     query: Query,
 ) -> Result<Json<json::Service>> {
-    let (mut service, networks) = try_join(find(&api, &id), fetch_networks(&api)).await?;
-    if query.flag("insertDefaults") {
-        insert_restart_delay(&mut service);
-    } else {
-        omit_spec_defaults(&mut service);
-    }
-    Ok(Json(to_json(&service, &networks)))
+    let (service, networks) = try_join(find(&api, &id), fetch_networks(&api)).await?;
+    let defaults = if query.flag("insertDefaults") { Defaults::Insert } else { Defaults::Omit };
+    Ok(Json(submitted::service(&service, &networks, defaults)))
 }
 
 /// Returns the image in the spec's task template.
@@ -180,14 +185,17 @@ fn image(spec: &ServiceSpec) -> &str {
 
 /// `POST /services/create`
 pub async fn create(State(api): State<Api>, headers: HeaderMap, body: Fields) -> Result<Response> {
-    let spec = body.convert::<spec::ServiceSpec>()?;
+    let (spec, submitted_values) = submitted::convert(body.decode()?)?;
     let request = CreateServiceRequest {
         registry_auth: registry_auth::for_image(&headers, image(&spec))?,
         spec: Some(spec),
         allow_unrunnable: true,
+        submitted_values,
     };
 
-    let response = call!(api, create_service, request)?;
+    let local_network = find_local_network(&api, request.spec.as_ref());
+    let response =
+        call!(api, create_service, request).map_err(|error| rejection(error, local_network))?;
     let id = response.service.unwrap_or_default().id;
     let body = ServiceResponse::new(id, response.warnings);
     Ok((StatusCode::CREATED, Json(body)).into_response())
@@ -239,16 +247,53 @@ pub async fn update(
         let stored = stored.spec.unwrap_or_default();
         spec.inherit_extensions(inheritable(&stored, api_version));
 
-        let mut spec = spec.into_api()?;
+        let (mut spec, submitted_values) = submitted::convert(spec)?;
         let auth = registry_auth::for_image(&headers, image(&spec))?;
         image_warning = keep_deployed_digest(&api, &mut spec, &stored, auth.clone()).await;
         request.registry_auth = auth;
         request.spec = Some(spec);
+        request.submitted_values = submitted_values;
     }
 
-    let mut warnings = call!(api, update_service, request)?.warnings;
+    let local_network = find_local_network(&api, request.spec.as_ref());
+    let mut warnings = call!(api, update_service, request)
+        .map_err(|error| rejection(error, local_network))?
+        .warnings;
     warnings.extend(image_warning);
     Ok(Json(ServiceResponse::new(String::new(), warnings)))
+}
+
+/// Returns a network of `spec` that exists on this node with the local scope.
+fn find_local_network(api: &Api, spec: Option<&ServiceSpec>) -> Option<String> {
+    // Operators cannot see the networks of a node.
+    if api.is_restricted() {
+        return None;
+    }
+
+    let mut targets = spec?.networks().iter().map(|attachment| attachment.target.as_str());
+    let is_local = |target: &&str| {
+        !swarm_api::name::is_predefined_network(target) && local::find(api, target).is_some()
+    };
+    targets.find(is_local).map(str::to_owned)
+}
+
+/// Gives the managers' rejection of a spec the form that it has in Docker. To the managers, a
+/// `local_network` is merely unknown.
+fn rejection(mut error: Error, local_network: Option<String>) -> Error {
+    if error.status == StatusCode::NOT_FOUND
+        && let Some(name) = local_network
+    {
+        let message = format!(
+            "The network {name} cannot be used with services. Only networks scoped to the swarm \
+             can be used, such as those created with the overlay driver."
+        );
+        return Error::new(StatusCode::FORBIDDEN, message);
+    }
+
+    if error.status == StatusCode::CONFLICT {
+        error.message = format!("name conflicts with an existing object: {}", error.message);
+    }
+    error.with_rpc_code()
 }
 
 /// Returns the stored spec without the settings that a client of this version always sends back.

@@ -6,7 +6,9 @@ use axum::response::{IntoResponse, Json, Response};
 use futures::future::try_join;
 use swarm_api::Task;
 use swarm_client::call;
-use swarm_docker_types::task::{self as json, parse_state, task as to_json};
+use swarm_docker_types::attachment::Networks;
+use swarm_docker_types::submitted::TaskTemplates;
+use swarm_docker_types::task::{self as json, parse_state};
 use swarm_rpc::{GetNodeRequest, GetServiceRequest, GetTaskRequest, ListTasksRequest, LogSelector};
 use swarm_spec::filter::FilterSet;
 use swarm_spec::volume_credentials::redact_task;
@@ -17,7 +19,7 @@ use crate::list;
 use crate::logs::{self, LogQuery};
 use crate::query::Query;
 use crate::route::Path;
-use crate::routes::services::fetch_networks;
+use crate::routes::services::{fetch_networks, fetch_templates};
 use crate::version::Version;
 
 const FILTERS: &[&str] =
@@ -41,9 +43,16 @@ pub async fn list(State(api): State<Api>, query: Query) -> Result<Response> {
             redact_task(task);
         }
     }
+    let templates = fetch_templates(&api, &response.tasks).await?;
     Ok(list::response(response.tasks, move |task, buffer| {
-        list::write_json(buffer, &to_json(&task, &networks))
+        list::write_json(buffer, &to_json(&task, &networks, &templates))
     }))
+}
+
+/// Converts a task, with its spec as it was submitted.
+fn to_json(task: &Task, networks: &Networks, templates: &TaskTemplates) -> json::Task {
+    let converted = json::task(task, networks);
+    json::Task { spec: templates.submitted_spec(task).or(converted.spec), ..converted }
 }
 
 /// Fails if a filter has the ID of a removed service or node. The managers still list their tasks,
@@ -62,7 +71,7 @@ fn list_request(filters: &FilterSet) -> Result<ListTasksRequest> {
     let mut desired_states = Vec::new();
     for name in filters.values("desired-state") {
         let Some(state) = parse_state(&name.to_ascii_lowercase()) else {
-            let message = format!("invalid desired-state filter '{name}': expected a task state");
+            let message = format!("Invalid desired-state filter: '{name}': expected a task state");
             return Err(Error::invalid(message));
         };
         desired_states.push(i32::from(state));
@@ -90,7 +99,8 @@ async fn find(api: &Api, reference: &str) -> Result<Task> {
 /// `GET /tasks/{id}`
 pub async fn inspect(State(api): State<Api>, Path(id): Path<String>) -> Result<Json<json::Task>> {
     let (task, networks) = try_join(find(&api, &id), fetch_networks(&api)).await?;
-    Ok(Json(to_json(&task, &networks)))
+    let templates = fetch_templates(&api, std::slice::from_ref(&task)).await?;
+    Ok(Json(to_json(&task, &networks, &templates)))
 }
 
 /// `GET /tasks/{id}/logs`

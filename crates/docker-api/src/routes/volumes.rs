@@ -1,5 +1,6 @@
 //! `/volumes`: volumes on this node.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use axum::Extension;
@@ -14,7 +15,7 @@ use swarm_docker_types::volume::{
     ANONYMOUS_LABEL, Volume, VolumeCreate, VolumeList, VolumesPruned,
 };
 use swarm_engine::EngineError;
-use swarm_engine::volume::{VolumeDetails, anonymous_name};
+use swarm_engine::volume::{EmptyMaps, VolumeDetails, anonymous_name};
 use swarm_spec::filter::{BOOL_VALUES, FilterSet, is_true};
 use swarm_spec::{mount, volume_credentials};
 
@@ -57,10 +58,10 @@ fn to_response(api: &Api, details: VolumeDetails) -> Volume {
     Volume {
         created_at: rfc3339(created_at.as_ref()),
         driver: volume.driver,
-        labels: non_empty(volume.labels),
+        labels: non_empty(volume.labels).or(volume.empty_maps.labels.then(BTreeMap::new)),
         mountpoint: volume.mountpoint.display().to_string(),
         name: volume.name,
-        options: non_empty(volume.options),
+        options: non_empty(volume.options).or(volume.empty_maps.options.then(BTreeMap::new)),
         scope: if is_global { "global" } else { "local" }.to_owned(),
         status,
         usage_data: None,
@@ -122,12 +123,18 @@ pub async fn create(
     audit: AuditHandle,
     body: Fields,
 ) -> Result<(StatusCode, Json<Volume>)> {
+    let is_empty = |key: &str| body.peek(key).is_some_and(|map| *map == serde_json::json!({}));
+    let empty_maps = EmptyMaps { labels: is_empty("Labels"), options: is_empty("DriverOpts") };
     let request = parse_request(body)?;
     audit.set_object(format!("volume {}", request.name));
     validate(&request)?;
 
     let VolumeCreate { name, driver, driver_opts, labels } = request;
-    let volume = api.engine().volumes().create(&name, &driver, labels, driver_opts).await?;
+    let store = api.engine().volumes();
+    let mut volume = store.create(&name, &driver, labels, driver_opts).await?;
+    if empty_maps != EmptyMaps::default() {
+        volume = store.set_empty_maps(&name, empty_maps).await?;
+    }
     Ok((StatusCode::CREATED, Json(to_response(&api, volume.into()))))
 }
 

@@ -13,7 +13,8 @@ use swarm_standalone::Containers;
 use tokio::sync::{OnceCell, mpsc, watch};
 use tokio::task::JoinSet;
 
-use crate::cache::{Cache, EmptyStepCache, expire_steps_without_image, push_history, unix_now};
+use crate::cache::{EmptyStepCache, expire_steps_without_image, push_history, unix_now};
+use crate::cache_import::CacheImport;
 use crate::cache_key::CacheKey;
 use crate::credentials::Credentials;
 use crate::emulation::is_same_platform;
@@ -28,6 +29,10 @@ use crate::variables::GlobalArgs;
 
 /// Maximum size in bytes of the contexts, the cache mounts and the layers that no image references.
 const MAX_CACHE_SIZE: u64 = 20 << 30;
+/// Build argument that replaces the `check` directive.
+const CHECK_ARG: &str = "BUILDKIT_DOCKERFILE_CHECK";
+/// Build argument that replaces the `syntax` directive.
+const SYNTAX_ARG: &str = "BUILDKIT_SYNTAX";
 
 /// Builds images on this node. Clones share the same state.
 #[derive(Clone)]
@@ -61,8 +66,13 @@ impl Builder {
     }
 
     /// Fetches a context from the URL of a Git repository, an archive or a Dockerfile.
-    pub async fn fetch_context(&self, url: &str) -> Result<Context> {
-        Context::from_url(&self.inner.git, self.images(), url).await
+    /// `build_args` can keep the `.git` directory.
+    pub async fn fetch_context(
+        &self,
+        url: &str,
+        build_args: &BTreeMap<String, String>,
+    ) -> Result<Context> {
+        Context::from_url(&self.inner.git, self.images(), url, build_args).await
     }
 
     /// Builds an image without adding it to the image list. The build is canceled if the receiver
@@ -100,7 +110,12 @@ impl Builder {
         let platform = target_platform(&request);
         let mut dockerfile = Dockerfile::parse(&request.dockerfile)?;
         override_stages_with_contexts(&mut dockerfile, &request);
-        let global_args = GlobalArgs::new(&dockerfile, &request.build_args, &platform)?;
+        let global_args = GlobalArgs::new(
+            &dockerfile,
+            &request.build_args,
+            &platform,
+            request.target.as_deref(),
+        )?;
         let plan = plan_stages(&dockerfile, &request, &global_args)?;
         let source_date_epoch = global_args.source_date_epoch().map_err(BuildError::rejected)?;
 
@@ -110,7 +125,20 @@ impl Builder {
         if request.dialect.is_classic() {
             expire_steps_without_image(images).await?;
         }
-        let cache = select_cache(images, &request).await;
+
+        let lease = Arc::new(images.create_lease());
+        let import = CacheImport {
+            images,
+            request: &request,
+            platform: &platform,
+            credentials: &*credentials,
+            lease: &lease,
+        };
+        // The future of a pull is large, and every caller would grow by its size.
+        let (cache, warnings) = Box::pin(import.run()).await;
+        for message in warnings {
+            warn(events, plan.target, message).await;
+        }
 
         let unused_args = global_args.unused_build_args(&dockerfile, &request.unset_build_args);
         let total_steps =
@@ -120,7 +148,7 @@ impl Builder {
         let unplanned = (0..dockerfile.stages.len()).filter(|index| !stages.contains_key(index));
         let session = Arc::new(BuildSession {
             builder: self.inner.clone(),
-            lease: Arc::new(images.create_lease()),
+            lease,
             source_date_epoch,
             started_at: unix_now(),
             total_steps,
@@ -141,8 +169,7 @@ impl Builder {
         if !unused_args.is_empty() {
             let message =
                 format!("One or more build-args [{}] were not consumed", unused_args.join(" "));
-            let position = Position { stage: plan.target, step: 0 };
-            let _ = events.send(Event { position, kind: EventKind::Warning(message) }).await;
+            warn(events, plan.target, message).await;
         }
 
         let result = finalize(&session, ImageState::clone(&state))?;
@@ -154,16 +181,10 @@ impl Builder {
     }
 }
 
-async fn select_cache(images: &ImageStore, request: &Request) -> Cache {
-    if request.no_cache {
-        return Cache::Disabled;
-    }
-    if request.cache_from.is_empty() {
-        return Cache::Local;
-    }
-
-    let steps = Cache::steps_from_images(images, &request.cache_from).await;
-    if request.use_local_cache { Cache::ImagesAndLocal(steps) } else { Cache::Images(steps) }
+/// Reports a warning about the whole build.
+async fn warn(events: &mpsc::Sender<Event>, target: usize, message: String) {
+    let position = Position { stage: target, step: 0 };
+    let _ = events.send(Event { position, kind: EventKind::Warning(message) }).await;
 }
 
 /// Returns the number of steps of a stage, including its `FROM`.
@@ -175,10 +196,22 @@ fn plan_stages(file: &Dockerfile, request: &Request, args: &GlobalArgs) -> Resul
     let target = request.target.as_deref();
     let lookup = |name: &str| args.get(name);
     if request.dialect.is_classic() {
-        Ok(file.plan_through(target, &lookup)?)
-    } else {
-        Ok(file.plan(target, &lookup)?)
+        return Ok(file.plan_through(target, &lookup)?);
     }
+
+    if let Some(image) = request.build_args.get(SYNTAX_ARG)
+        && !["", "dockerfile.v0"].contains(&image.as_str())
+        && !swarm_dockerfile::is_supported_frontend(image)
+    {
+        return Err(BuildError::Rejected(format!(
+            "{SYNTAX_ARG}={image} is not supported: only docker/dockerfile is built in"
+        )));
+    }
+
+    let plan = file.plan(target, &lookup)?;
+    let options = request.build_args.get(CHECK_ARG).map(String::as_str);
+    swarm_dockerfile::check(file, &request.dockerfile, &plan, options)?;
+    Ok(plan)
 }
 
 /// Returns the target platform. The host needs to support it only if the build has a `RUN`

@@ -5,7 +5,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
 use swarm_dockerfile::Instruction;
-use swarm_image::{AdmissionOptions, CachedStep, History, Image, ImageStore};
+use swarm_image::{CachedStep, History, Image, ImageStore};
 
 use crate::error::Result;
 use crate::image_state::ImageState;
@@ -47,23 +47,6 @@ pub enum Cache {
 }
 
 impl Cache {
-    /// Collects the steps of the named images, skipping images that are not on this node or that
-    /// the trust policy rejects.
-    pub async fn steps_from_images(
-        images: &ImageStore,
-        names: &[String],
-    ) -> BTreeMap<String, CachedStep> {
-        let mut steps = BTreeMap::new();
-        for name in names {
-            if let Ok(image) = images.get(name).await
-                && images.admit(name, &image, &AdmissionOptions::default()).await.is_ok()
-            {
-                steps.extend(steps_from_image(&image));
-            }
-        }
-        steps
-    }
-
     /// Looks up a step that produced a layer.
     pub async fn find(&self, images: &ImageStore, key: &str) -> Result<Option<CachedStep>> {
         match self {
@@ -93,7 +76,7 @@ impl Cache {
 }
 
 /// Extracts the cacheable steps from an image's history.
-fn steps_from_image(image: &Image) -> Vec<(String, CachedStep)> {
+pub fn steps_from_image(image: &Image) -> Vec<(String, CachedStep)> {
     let mut steps = Vec::new();
     let mut layer_count = 0;
     for entry in &image.history {

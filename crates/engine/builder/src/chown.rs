@@ -13,7 +13,7 @@ const MAX_ACCOUNT_FILE_SIZE: u64 = 16 << 20;
 /// Resolves `USER[:GROUP]`, specified as names or IDs. A numeric user without a group is also used
 /// as the GID. Performs blocking I/O.
 pub fn resolve_owner(tree: &Tree, text: &str) -> Result<(u32, u32)> {
-    // Unset variables leave a part empty, which selects its default.
+    // Unset variables leave a part empty, which means root.
     let (user, group) = text.split_once(':').unwrap_or((text, ""));
     let user = if user.is_empty() { "0" } else { user };
 
@@ -26,7 +26,7 @@ pub fn resolve_owner(tree: &Tree, text: &str) -> Result<(u32, u32)> {
         }
     };
     if group.is_empty() {
-        return Ok((uid, primary_gid));
+        return Ok((uid, if text.contains(':') { 0 } else { primary_gid }));
     }
 
     let gid = match group.parse() {
@@ -80,7 +80,7 @@ mod tests {
         for (text, ids) in [("web", (7, 8)), ("web:all", (7, 9)), ("5", (5, 5)), ("5:0", (5, 0))] {
             assert_eq!(resolve_owner(&tree, text).unwrap(), ids, "{text}");
         }
-        for (text, ids) in [(":", (0, 0)), ("", (0, 0)), (":all", (0, 9)), ("web:", (7, 8))] {
+        for (text, ids) in [(":", (0, 0)), ("", (0, 0)), (":all", (0, 9)), ("web:", (7, 0))] {
             assert_eq!(resolve_owner(&tree, text).unwrap(), ids, "{text}");
         }
         assert!(resolve_owner(&tree, "none").unwrap_err().to_string().contains("user none"));

@@ -1,20 +1,25 @@
 //! The `COPY` and `ADD` instructions.
+//!
+//! As in BuildKit, symlinks are followed only in the destination as written, and the sources are
+//! copied one after the other. A file is copied into the destination if that is a directory by then,
+//! and otherwise replaces it. `tests/e2e/differential/copies.py` compares the results with Docker's.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use swarm_dockerfile::{CopySpec, Ignore, Source};
-use swarm_image::{Node, TempDir, Tree, is_archive};
+use swarm_image::{Node, TempDir, Tree, is_archive, list_archive_dirs};
 use tokio::task::spawn_blocking;
 use tokio_util::sync::CancellationToken;
 
 use crate::cache_key::CacheKey;
+use crate::chmod::Chmod;
 use crate::chown;
 use crate::download::{self, is_url};
 use crate::entries::LayerEntries;
 use crate::error::{BuildError, Result};
 use crate::git::Repository;
 use crate::source_tree::SourceTree;
-use crate::sources::{self, SourceMatch};
+use crate::sources::{self, Matching, SourceMatch};
 use crate::stage::Stage;
 
 /// File mode of heredocs.
@@ -27,7 +32,10 @@ enum CopySource {
     /// An archive that has not been extracted yet.
     Archive(Node),
     /// Contents of an extracted archive.
-    Unpacked(Node),
+    Unpacked {
+        root: Node,
+        archive: Box<Node>,
+    },
     Heredoc {
         name: String,
         text: String,
@@ -48,6 +56,14 @@ impl Stage {
             None => self.session.context.source_tree(),
         };
         let (items, mut temp_dirs) = self.collect_sources(&copy, &source, is_add).await?;
+        let count: usize = items.iter().map(CopySource::count).sum();
+        if self.session.is_classic() && count > 1 && !is_dir_path(&copy.target) {
+            let name = keyword(is_add);
+            return Err(BuildError::Rejected(format!(
+                "when using {name} with more than one source file, the destination must be a \
+                 directory and end with a /"
+            )));
+        }
         let target = self.state.resolve_path(&copy.target);
 
         let archive_key = self.archive_key(&copy, &target, &items, &source).await?;
@@ -73,7 +89,7 @@ impl Stage {
         let spec = copy.clone();
         let hashed = source.clone();
         let (entries, key) = spawn_blocking(move || -> Result<_> {
-            let entries = layer_entries(&spec, items, &target, base, now, cancel)?;
+            let entries = layer_entries(&spec, items, &hashed.tree, &target, base, now, cancel)?;
             if let Some(key) = archive_key {
                 return Ok((entries, key));
             }
@@ -159,7 +175,11 @@ impl Stage {
                 }
                 Source::Path(path) if is_add && Repository::is_git_url(path) => {
                     self.session.request.check_remote_source(path)?;
-                    let repository = Repository::parse(path)?;
+                    let mut repository = Repository::parse(path)?;
+                    if let Some(checksum) = copy.checksum.as_deref().filter(|id| !id.is_empty()) {
+                        repository.set_option("checksum", checksum)?;
+                    }
+
                     let images = self.session.images();
                     let dir = images.create_temp_dir()?;
                     let git = &self.session.builder.git;
@@ -168,7 +188,7 @@ impl Stage {
                     let tree = SourceTree::for_context(dir.path().to_owned(), None);
                     temp_dirs.push(dir);
                     let subdir = format!("/{}", repository.subdir);
-                    items.extend(find_items(tree, subdir, false).await?);
+                    items.extend(find_items(tree, subdir, Matching::Plain, false).await?);
                 }
                 Source::Path(path) if is_add && is_url(path) => {
                     self.session.request.check_remote_source(path)?;
@@ -180,14 +200,18 @@ impl Stage {
                     let tree = SourceTree::for_context(dir.path().to_owned(), None);
                     temp_dirs.push(dir);
                     let unpack = copy.unpack.unwrap_or(false);
-                    items.extend(find_items(tree, name, unpack).await?);
+                    items.extend(find_items(tree, name, Matching::Plain, unpack).await?);
                 }
                 Source::Path(path) => {
                     let unpack = copy.unpack.unwrap_or(is_add);
-                    items.extend(find_items(files.clone(), path.clone(), unpack).await?);
+                    items.extend(
+                        find_items(files.clone(), path.clone(), matching(copy), unpack).await?,
+                    );
                 }
             }
         }
+
+        items.sort_by_key(|item| matches!(item, CopySource::Heredoc { .. }));
         Ok((items, temp_dirs))
     }
 
@@ -212,18 +236,24 @@ impl Stage {
             let root = Tree::new(vec![dir.path().to_owned()]).root();
             temp_dirs.push(dir);
             let root = root.map_err(BuildError::io("read archive"))?;
-            extracted.extend(root.map(CopySource::Unpacked));
+            extracted
+                .extend(root.map(|root| CopySource::Unpacked { root, archive: Box::new(node) }));
         }
         Ok(extracted)
     }
 }
 
 /// Resolves a source path in a tree, and recognizes archives if `unpack` is set.
-async fn find_items(files: SourceTree, path: String, unpack: bool) -> Result<Vec<CopySource>> {
+async fn find_items(
+    files: SourceTree,
+    path: String,
+    matching: Matching,
+    unpack: bool,
+) -> Result<Vec<CopySource>> {
     spawn_blocking(move || {
         // A closure would capture only the field that it uses.
         let files = &files;
-        let matches = sources::find(&files.tree, &path)?;
+        let matches = sources::find(&files.tree, &path, matching)?;
         if !unpack {
             return Ok(vec![CopySource::Files(matches)]);
         }
@@ -241,32 +271,24 @@ async fn find_items(files: SourceTree, path: String, unpack: bool) -> Result<Vec
     .await?
 }
 
+fn matching(copy: &CopySpec) -> Matching {
+    if copy.parents { Matching::Parents } else { Matching::Plain }
+}
+
 fn keyword(is_add: bool) -> &'static str {
     if is_add { "ADD" } else { "COPY" }
 }
 
 fn validate(copy: &CopySpec, is_add: bool) -> Result<()> {
-    if copy.sources.len() > 1 && !is_dir_path(&copy.target) {
-        let name = keyword(is_add);
-        return Err(BuildError::Rejected(format!(
-            "when using {name} with more than one source file, the destination must be a directory \
-             and end with a /"
-        )));
-    }
-
     let mut paths = copy.sources.iter().filter_map(|source| match source {
         Source::Path(path) => Some(path),
         Source::Heredoc(_) => None,
     });
-    if copy.checksum.is_some() {
-        if paths.clone().any(|path| Repository::is_git_url(path)) {
-            let message =
-                "checksum is not supported for Git repositories: specify a commit instead";
-            return Err(BuildError::rejected(message));
-        }
-        if !matches!(copy.sources.as_slice(), [Source::Path(path)] if is_url(path)) {
-            return Err(BuildError::rejected("checksum requires a single HTTP(S) source"));
-        }
+    let is_remote = |path: &str| is_url(path) || Repository::is_git_url(path);
+    if copy.checksum.is_some()
+        && !matches!(copy.sources.as_slice(), [Source::Path(path)] if is_remote(path))
+    {
+        return Err(BuildError::rejected("checksum requires a single HTTP(S) or Git source"));
     }
     if !is_add && let Some(url) = paths.find(|path| is_url(path)) {
         return Err(BuildError::Rejected(format!("source can't be a URL for COPY: {url}")));
@@ -274,15 +296,16 @@ fn validate(copy: &CopySpec, is_add: bool) -> Result<()> {
     Ok(())
 }
 
-/// Returns whether a path can only refer to a directory.
+/// Returns whether a path is written as a directory.
 fn is_dir_path(path: &str) -> bool {
-    ["", ".", ".."].contains(&path.rsplit('/').next().unwrap_or_default())
+    ["", "."].contains(&path.rsplit('/').next().unwrap_or_default())
 }
 
 /// Computes the destination of every item. Performs blocking I/O.
 fn layer_entries(
     copy: &CopySpec,
     items: Vec<CopySource>,
+    source: &Tree,
     target: &Path,
     base: Tree,
     now: u64,
@@ -292,40 +315,50 @@ fn layer_entries(
     let mut entries = LayerEntries::new(base, now);
     entries.cancel = cancel;
     entries.owner = owner;
-    entries.mode = copy.chmod.as_deref().map(parse_mode).transpose()?;
+    let chmod = copy.chmod.as_deref().filter(|text| !text.is_empty());
+    entries.mode = chmod.map(Chmod::parse).transpose()?;
     let patterns = copy.exclude.iter().map(String::as_str);
     entries.exclude = Ignore::from_patterns(patterns).map_err(BuildError::rejected)?;
 
-    let count: usize = items.iter().map(CopySource::count).sum();
-    let is_target_dir = is_dir_path(&copy.target) || count > 1 || entries.is_dir(target);
-    let destination =
-        |name: &Path| if is_target_dir { target.join(name) } else { target.to_owned() };
+    let target = entries.resolve(target)?;
+    let destination = |entries: &LayerEntries, name: &Path| {
+        let is_dir = is_dir_path(&copy.target) || entries.is_dir(&target);
+        if is_dir { target.join(name) } else { target.clone() }
+    };
 
     for item in items {
         match item {
             CopySource::Heredoc { name, text } => {
-                entries.add_text(
-                    &destination(Path::new(&name)),
-                    text.into_bytes(),
-                    HEREDOC_MODE,
-                )?;
+                let path = destination(&entries, Path::new(&name));
+                entries.add_text(&path, text.into_bytes(), HEREDOC_MODE)?;
             }
             CopySource::Archive(node) => {
                 let message = format!("archive {} was not extracted", node.path.display());
                 return Err(BuildError::Rejected(message));
             }
-            CopySource::Unpacked(root) => entries.add_unpacked(&root, target)?,
+            CopySource::Unpacked { root, archive } => {
+                entries.add_unpacked(&root, &target, || {
+                    archive
+                        .open()
+                        .and_then(list_archive_dirs)
+                        .map_err(BuildError::io("read archive"))
+                })?
+            }
             CopySource::Files(matches) => {
                 for SourceMatch { node, path } in matches {
-                    let name = path.file_name().map(PathBuf::from).unwrap_or_default();
-                    if entries.exclude.is_ignored(&name.to_string_lossy()) {
-                        continue;
-                    }
-                    match (copy.parents, node.is_dir()) {
-                        (true, true) => entries.add_dir(&node, &target.join(&path))?,
-                        (true, false) => entries.add_file(&node, &target.join(&path))?,
-                        (false, true) => entries.add_dir_contents(&node, target)?,
-                        (false, false) => entries.add_file(&node, &destination(&name))?,
+                    if copy.parents {
+                        entries.add_with_parents(
+                            &node,
+                            &parents(source, &node)?,
+                            &target,
+                            &path,
+                        )?;
+                    } else if node.is_dir() {
+                        entries.add_dir_contents(&node, &target)?;
+                    } else {
+                        let name = Path::new(path.file_name().unwrap_or_default());
+                        let path = destination(&entries, name);
+                        entries.add_file(&node, &path)?;
                     }
                 }
             }
@@ -334,22 +367,21 @@ fn layer_entries(
     Ok(entries)
 }
 
+/// Returns the directories above `node`, starting with the root of `tree`.
+fn parents(tree: &Tree, node: &Node) -> Result<Vec<Node>> {
+    let context = format!("find {}", node.path.display());
+    let mut nodes = tree.resolve(&node.path, false).map_err(BuildError::io(context))?.resolved;
+    nodes.pop();
+    Ok(nodes)
+}
+
 impl CopySource {
     fn count(&self) -> usize {
         match self {
             Self::Files(matches) => matches.len(),
-            Self::Archive(_) | Self::Unpacked(_) | Self::Heredoc { .. } => 1,
+            Self::Archive(_) | Self::Unpacked { .. } | Self::Heredoc { .. } => 1,
         }
     }
-}
-
-/// Parses an octal file mode.
-fn parse_mode(text: &str) -> Result<u32> {
-    u32::from_str_radix(text, 8).ok().filter(|mode| *mode <= 0o7777).ok_or_else(|| {
-        BuildError::Rejected(format!(
-            "invalid chmod parameter: '{text}'. it should be octal string and between 0 and 07777"
-        ))
-    })
 }
 
 #[cfg(test)]

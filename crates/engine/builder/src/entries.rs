@@ -2,8 +2,8 @@
 
 mod difference;
 
-use std::collections::{BTreeMap, HashMap};
-use std::ffi::OsString;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::ffi::{OsStr, OsString};
 use std::io::{self, BufWriter, Read, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
@@ -17,6 +17,7 @@ use tar::{Builder, EntryType, Header};
 use tokio_util::sync::CancellationToken;
 
 use crate::cache_key::CacheKey;
+use crate::chmod::Chmod;
 use crate::error::{BuildError, Result};
 use crate::source_tree::FileDigests;
 
@@ -54,6 +55,21 @@ enum Content {
     Special(Node),
 }
 
+impl Entry {
+    fn is_dir(&self) -> bool {
+        matches!(self.content, Content::Dir)
+    }
+}
+
+/// The rules for a new entry whose path exists.
+enum Merge {
+    /// A directory and a file cannot replace each other.
+    Copy,
+    /// An entry of an archive replaces anything but a directory with a directory. A directory that
+    /// is not `listed` is only part of the names of other entries, and replaces nothing.
+    Extract { listed: BTreeSet<PathBuf> },
+}
+
 /// Layer entries by image path. Directories are ordered before their contents.
 #[derive(Debug)]
 pub struct LayerEntries {
@@ -67,7 +83,7 @@ pub struct LayerEntries {
     /// Owner override for new files.
     pub owner: Option<(u32, u32)>,
     /// Mode override for copied files.
-    pub mode: Option<u32>,
+    pub mode: Option<Chmod>,
     /// Exclude patterns, relative to each source.
     pub exclude: Ignore,
     /// Modification time of generated entries, in seconds since the Unix epoch.
@@ -99,8 +115,7 @@ impl LayerEntries {
         let walk = self.base_tree.resolve(path, true).map_err(BuildError::io(context()))?;
         for node in walk.resolved.iter().skip(1) {
             if !node.is_dir() {
-                let message = format!("cannot copy to non-directory: {}", node.path.display());
-                return Err(BuildError::Rejected(message));
+                return Err(not_a_directory(&node.path));
             }
             // Include the parent directories, because otherwise applying the layer would reset
             // their attributes.
@@ -113,6 +128,9 @@ impl LayerEntries {
         let mut current = walk.resolved.last().map_or(PathBuf::from("/"), |node| node.path.clone());
         for name in &walk.missing {
             current.push(name);
+            if self.entries.get(&current).is_some_and(|entry| !entry.is_dir()) {
+                return Err(not_a_directory(&current));
+            }
             if !self.entries.contains_key(&current) {
                 // As with `mkdir`, a setgid directory passes on that bit and its group.
                 let parent = current.parent().and_then(|parent| self.entries.get(parent));
@@ -128,18 +146,28 @@ impl LayerEntries {
         Ok((current, walk.target().cloned()))
     }
 
-    /// Returns whether a directory exists at `path`.
+    /// Returns `path` with the image's symlinks resolved.
+    pub fn resolve(&self, path: &Path) -> Result<PathBuf> {
+        let context = format!("find {} in the image", path.display());
+        Ok(self.base_tree.resolve(path, true).map_err(BuildError::io(context))?.path())
+    }
+
+    /// Returns whether `path` leads to a directory.
     pub fn is_dir(&self, path: &Path) -> bool {
-        let in_layer =
-            self.entries.get(path).is_some_and(|entry| matches!(entry.content, Content::Dir));
-        let walk = self.base_tree.resolve(path, true);
-        in_layer || walk.is_ok_and(|walk| walk.target().is_some_and(Node::is_dir))
+        let Ok(walk) = self.base_tree.resolve(path, true) else { return false };
+        path.parent().is_none() || self.has_dir(&walk.path(), walk.target()) == Some(true)
+    }
+
+    /// Returns whether the entry at `path` is a directory, or `None` if there is no entry. `base`
+    /// is the image's entry, which one of this layer hides.
+    fn has_dir(&self, path: &Path, base: Option<&Node>) -> Option<bool> {
+        self.entries.get(path).map(Entry::is_dir).or(base.map(Node::is_dir))
     }
 
     /// Adds a file with the contents of a heredoc.
     pub fn add_text(&mut self, path: &Path, text: Vec<u8>, mode: u32) -> Result<()> {
         let path = self.resolve_file_path(path)?;
-        let mode = self.mode.unwrap_or(mode);
+        let mode = self.mode.as_ref().map_or(mode, |chmod| chmod.apply(mode));
         let owner = self.owner.unwrap_or_default();
         self.insert(path, Entry { content: Content::Text(text), mode, owner, mtime: self.now })
     }
@@ -156,77 +184,145 @@ impl LayerEntries {
         let is_new = !self.is_dir(path);
         let (path, existing) = self.ensure_dir(path)?;
         if is_new
-            && let Some(mode) = self.mode
+            && let Some(Chmod::Octal(mode)) = self.mode
             && let Some(entry) = self.entries.get_mut(&path)
         {
             entry.mode = mode;
         }
-        self.add_children(source, path, existing, existing_child)
+        self.add_children(source, path, existing, PathBuf::new(), &Merge::Copy)
     }
 
-    /// Like [`Self::add_dir_contents`], but a new directory gets the attributes of `source`.
-    pub fn add_dir(&mut self, source: &Node, path: &Path) -> Result<()> {
-        let is_new = !self.is_dir(path);
-        self.add_dir_contents(source, path)?;
-        let (path, _) = self.ensure_dir(path)?;
-        if is_new && path != Path::new("/") { self.add_node(source, path) } else { Ok(()) }
+    /// Copies `source` to `relative` in the directory at `target`, for `--parents`. `parents` are
+    /// the directories above `source`, whose attributes new parent directories get.
+    pub fn add_with_parents(
+        &mut self,
+        source: &Node,
+        parents: &[Node],
+        target: &Path,
+        relative: &Path,
+    ) -> Result<()> {
+        if self.is_excluded(source, relative)? {
+            return Ok(());
+        }
+
+        let names = relative.ancestors().skip(1).filter(|name| !name.as_os_str().is_empty());
+        let dirs: Vec<(&Path, &Node)> = names.zip(parents.iter().rev()).collect();
+        for (name, dir) in dirs.into_iter().rev() {
+            let path = target.join(name);
+            if !self.is_dir(&path) {
+                let path = self.ensure_dir(&path)?.0;
+                let entry = entry_from_node(dir, Content::Dir);
+                self.insert(path, Entry { owner: self.owner.unwrap_or(entry.owner), ..entry })?;
+            }
+        }
+
+        let path = target.join(relative);
+        if !source.is_dir() {
+            return self.add_file(source, &path);
+        }
+        let is_new = !self.is_dir(&path);
+        let (path, existing) = self.ensure_dir(&path)?;
+        if is_new {
+            self.add_node(source, path.clone())?;
+        }
+        self.add_children(source, path, existing, relative.to_owned(), &Merge::Copy)
     }
 
-    /// Adds an extracted archive to the directory at `path`, replacing existing entries of the same
-    /// name.
-    pub fn add_unpacked(&mut self, root: &Node, path: &Path) -> Result<()> {
+    /// Adds an extracted archive to the directory at `path`. As in BuildKit, the mode and the
+    /// exclude patterns do not apply. `list_dirs` reads the archive again, so it is called only if
+    /// an entry exists already.
+    pub fn add_unpacked(
+        &mut self,
+        root: &Node,
+        path: &Path,
+        list_dirs: impl FnOnce() -> Result<BTreeSet<PathBuf>>,
+    ) -> Result<()> {
         let (path, existing) = self.ensure_dir(path)?;
-        self.add_children(root, path, existing, |dir, name, new| {
-            let existing = find_child(dir, name)?;
-            Ok(existing.filter(|node| node.is_dir() && new.is_dir()))
-        })
+        let mut overlaps = false;
+        for name in list(root)?.keys() {
+            overlaps |= find_child(existing.as_ref(), name)?.is_some();
+        }
+        let listed = if overlaps { list_dirs()? } else { BTreeSet::new() };
+
+        let (mode, exclude) = (self.mode.take(), std::mem::take(&mut self.exclude));
+        self.add_children(root, path, existing, PathBuf::new(), &Merge::Extract { listed })?;
+        (self.mode, self.exclude) = (mode, exclude);
+        Ok(())
     }
 
-    /// Adds the descendants of `source`. `find_merge_dir` returns the existing directory to merge
-    /// an entry with.
+    /// Adds the descendants of `source` to the directory at `path`, which is `existing` in the
+    /// image. `relative` is the name of `source` in the exclude patterns.
     fn add_children(
         &mut self,
         source: &Node,
         path: PathBuf,
         existing: Option<Node>,
-        find_merge_dir: impl Fn(Option<&Node>, &OsString, &Node) -> Result<Option<Node>>,
+        relative: PathBuf,
+        merge: &Merge,
     ) -> Result<()> {
-        // Each item is a source directory, its destination, the directory that already exists
-        // there, and its path relative to `source`, to which the exclude patterns apply.
-        let mut stack = vec![(source.clone(), path, existing, PathBuf::new())];
+        let mut stack = vec![(source.clone(), path, existing, relative)];
         while let Some((dir, path, existing, relative)) = stack.pop() {
-            let children = Tree::children(&dir)
-                .map_err(BuildError::io(format!("list {}", dir.path.display())))?;
-            for (name, child) in children {
+            for (name, child) in list(&dir)? {
                 let path = path.join(&name);
                 let relative = relative.join(&name);
-                if self.exclude.is_ignored(&relative.to_string_lossy()) {
+                if self.is_excluded(&child, &relative)? {
                     continue;
                 }
 
-                let existing = find_merge_dir(existing.as_ref(), &name, &child)?;
+                let existing = find_child(existing.as_ref(), &name)?;
+                match (merge, self.has_dir(&path, existing.as_ref()), child.is_dir()) {
+                    (Merge::Copy, Some(true), false) => return Err(is_a_directory(&path)),
+                    (Merge::Copy, Some(false), true) => return Err(not_a_directory(&path)),
+                    (Merge::Extract { listed }, _, true)
+                        if existing.is_some() && !listed.contains(&relative) =>
+                    {
+                        let (path, existing) = self.ensure_dir(&path)?;
+                        stack.push((child, path, existing, relative));
+                        continue;
+                    }
+                    _ => {}
+                }
+
                 self.add_node(&child, path.clone())?;
                 if child.is_dir() {
-                    stack.push((child, path, existing, relative));
+                    stack.push((child, path, existing.filter(Node::is_dir), relative));
                 }
             }
         }
         Ok(())
     }
 
-    /// Resolves the destination path of a file. An existing symlink is followed, as when a process
-    /// writes to the path.
+    /// Returns whether the patterns exclude `node`, whose name is `relative`, and all below it.
+    fn is_excluded(&self, node: &Node, relative: &Path) -> Result<bool> {
+        if !self.exclude.has_exceptions() {
+            return Ok(self.exclude.is_ignored(&relative.to_string_lossy()));
+        }
+
+        let mut stack = vec![(node.clone(), relative.to_owned())];
+        while let Some((node, relative)) = stack.pop() {
+            self.check_canceled()?;
+            if !self.exclude.is_ignored(&relative.to_string_lossy()) {
+                return Ok(false);
+            }
+            if node.is_dir() {
+                let children = list(&node)?.into_iter();
+                stack.extend(children.map(|(name, child)| (child, relative.join(name))));
+            }
+        }
+        Ok(true)
+    }
+
+    /// Creates the parent directories of a file, and returns its path. The file replaces a symlink
+    /// of its name.
     fn resolve_file_path(&mut self, path: &Path) -> Result<PathBuf> {
-        let context = format!("find {} in the image", path.display());
-        let path = self.base_tree.resolve(path, true).map_err(BuildError::io(context))?.path();
         let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else {
             return Err(BuildError::Rejected(format!("cannot copy a file to {}", path.display())));
         };
 
-        let path = self.ensure_dir(parent)?.0.join(name);
-        if self.is_dir(&path) {
-            let message = format!("cannot replace to directory {} with file", path.display());
-            return Err(BuildError::Rejected(message));
+        let (parent, existing) = self.ensure_dir(parent)?;
+        let path = parent.join(name);
+        if self.has_dir(&path, find_child(existing.as_ref(), name)?.as_ref()) == Some(true) {
+            return Err(is_a_directory(&path));
         }
         Ok(path)
     }
@@ -251,7 +347,7 @@ impl LayerEntries {
 
         let mut entry = entry_from_node(node, content);
         entry.owner = self.owner.unwrap_or(entry.owner);
-        entry.mode = self.mode.unwrap_or(entry.mode);
+        entry.mode = self.mode.as_ref().map_or(entry.mode, |chmod| chmod.apply(node.meta.mode()));
         self.insert(path, entry)
     }
 
@@ -282,10 +378,10 @@ impl LayerEntries {
             )));
         }
 
-        let is_dir = matches!(entry.content, Content::Dir);
+        let is_dir = entry.is_dir();
         let old = self.entries.insert(path.clone(), entry);
         // A file that replaces a directory of this layer also removes its contents.
-        if !is_dir && old.is_some_and(|old| matches!(old.content, Content::Dir)) {
+        if !is_dir && old.is_some_and(|old| old.is_dir()) {
             self.entries.retain(|other, _| other == &path || !other.starts_with(&path));
         }
         Ok(())
@@ -438,22 +534,19 @@ pub fn check_path_length(path: &Path) -> Result<()> {
     )))
 }
 
-/// Returns the existing entry at a copy destination. Fails if a file would replace a directory or
-/// vice versa.
-fn existing_child(dir: Option<&Node>, name: &OsString, new: &Node) -> Result<Option<Node>> {
-    let existing = find_child(dir, name)?;
-    let Some(node) = &existing else { return Ok(None) };
-    let path = node.path.display();
-    match (node.is_dir(), new.is_dir()) {
-        (true, false) => {
-            Err(BuildError::Rejected(format!("cannot replace to directory {path} with file")))
-        }
-        (false, true) => Err(BuildError::Rejected(format!("cannot copy to non-directory: {path}"))),
-        _ => Ok(existing),
-    }
+fn is_a_directory(path: &Path) -> BuildError {
+    BuildError::Rejected(format!("cannot replace to directory {} with file", path.display()))
 }
 
-fn find_child(dir: Option<&Node>, name: &OsString) -> Result<Option<Node>> {
+fn not_a_directory(path: &Path) -> BuildError {
+    BuildError::Rejected(format!("cannot copy to non-directory: {}", path.display()))
+}
+
+fn list(dir: &Node) -> Result<BTreeMap<OsString, Node>> {
+    Tree::children(dir).map_err(BuildError::io(format!("list {}", dir.path.display())))
+}
+
+fn find_child(dir: Option<&Node>, name: &OsStr) -> Result<Option<Node>> {
     let Some(dir) = dir else { return Ok(None) };
     let context = format!("read directory {}", dir.path.display());
     Tree::child(dir, name).map_err(BuildError::io(context))

@@ -102,6 +102,17 @@ impl BuildError {
         }
     }
 
+    /// Returns whether an image could not be pulled because its registry is unavailable.
+    pub fn is_registry_outage(&self) -> bool {
+        match self {
+            Self::Step { source, .. } | Self::InvalidFrom { source, .. } => {
+                source.is_registry_outage()
+            }
+            Self::Image(error) => error.is_outage(),
+            _ => false,
+        }
+    }
+
     /// Returns the exit code if a `RUN` command failed.
     pub fn exit_code(&self) -> Option<i32> {
         match self.cause() {

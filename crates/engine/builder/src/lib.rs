@@ -16,6 +16,7 @@
 //!   and their digests.
 //! - `download` and `git`: fetch remote sources.
 //! - `cache`: looks up previous steps by `cache_key`, a digest of all their inputs.
+//! - `cache_import`: adds the steps of other images.
 //! - `result`: the build result, which is stored as an image or exported as files.
 //! - `dialect`: selects the rules of BuildKit or of Docker's `classic` builder.
 //! - `changes`: applies instructions to an image configuration, for `commit` and `import`.
@@ -26,8 +27,10 @@
 mod builder;
 pub mod buildkit;
 mod cache;
+mod cache_import;
 mod cache_key;
 mod changes;
+mod chmod;
 mod chown;
 mod classic;
 mod context_sync;

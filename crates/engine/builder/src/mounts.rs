@@ -3,10 +3,13 @@
 mod parse;
 mod ssh;
 
+use std::collections::BTreeMap;
 use std::fs;
-use std::os::unix::fs::{PermissionsExt, chown};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 
+use rustix::fs::{CWD, RenameFlags, renameat_with};
+use rustix::io::Errno;
 use swarm_engine::{Mount, MountKind, Propagation, SecretEnv, SecretFile};
 use swarm_image::{Node, TempDir, Tree};
 use tokio::sync::OwnedMutexGuard;
@@ -35,7 +38,7 @@ const SSH_SOCKET_PREFIX: &str = "/run/buildkit/ssh_agent";
 pub(crate) struct PlannedMount {
     spec: MountSpec,
     target: PathBuf,
-    /// The file or directory of a bind mount, and the tree that contains it.
+    /// The files of a bind mount or the initial files of a cache, and the tree that contains them.
     source: Option<(Node, SourceTree)>,
 }
 
@@ -50,6 +53,7 @@ pub(crate) struct RunMounts {
     pub mount_points: Vec<PathBuf>,
     /// Kept alive until the container is removed.
     _dirs: Vec<TempDir>,
+    _sources: Vec<SourceTree>,
     pub locks: Vec<OwnedMutexGuard<()>>,
     /// Tasks that forward SSH agent connections.
     _agents: JoinSet<()>,
@@ -75,7 +79,7 @@ impl Stage {
 
             key.add(text);
             let target = normalize_path(&self.state.resolve_path(&spec.target));
-            if spec.kind != MountType::Bind {
+            if spec.kind != MountType::Bind && spec.from.is_none() {
                 planned.push(PlannedMount { spec, target, source: None });
                 continue;
             }
@@ -88,7 +92,17 @@ impl Stage {
             let searched = tree.clone();
             let (node, digest) =
                 spawn_blocking(move || find_bind_source(&searched, &source)).await??;
-            key.add(digest);
+            key.add(&digest);
+
+            if spec.kind == MountType::Cache {
+                if !node.is_dir() {
+                    let message = format!("cache source \"{}\" is not a directory", spec.source);
+                    return Err(BuildError::Rejected(message));
+                }
+                // As in BuildKit, other initial files start another cache.
+                let id = spec.id.take().unwrap_or_else(|| target.to_string_lossy().into_owned());
+                spec.id = Some(format!("{id}@{digest}"));
+            }
             planned.push(PlannedMount { spec, target, source: Some((node, tree)) });
         }
         Ok(planned)
@@ -101,9 +115,11 @@ impl Stage {
         tree: &Tree,
     ) -> Result<RunMounts> {
         let mut mounts = RunMounts::default();
+        let substitutes = self.lock_caches(&planned, &mut mounts).await?;
+
         for PlannedMount { spec, target, source } in planned {
             let needs_mount_point = match spec.kind {
-                MountType::Secret => spec.env.is_none(),
+                MountType::Secret => !spec.target.is_empty(),
                 MountType::Ssh => self.session.credentials.has_ssh_agent(spec.agent_id()).await,
                 _ => true,
             };
@@ -121,8 +137,8 @@ impl Stage {
                     mounts.mounts.push(bind_mount(source, target, !spec.is_writable));
                 }
                 (MountType::Bind, None) => {}
-                (MountType::Cache, _) => {
-                    let source = self.cache_dir(&spec, &target, &mut mounts).await?;
+                (MountType::Cache, initial) => {
+                    let source = self.cache_dir(&spec, &target, initial, &substitutes).await?;
                     mounts.mounts.push(bind_mount(source, target, spec.is_read_only));
                 }
                 (MountType::Tmpfs, _) => {
@@ -154,15 +170,23 @@ impl Stage {
         mounts: &mut RunMounts,
     ) -> Result<PathBuf> {
         if node.is_single_layer() && !is_writable {
+            mounts._sources.push(tree);
             return Ok(node.host_path().to_owned());
         }
 
+        let is_dir = node.is_dir();
+        let dir = self.copy_to_temp_dir(node, tree).await?;
+        let path = dir.path().to_owned();
+        mounts._dirs.push(dir);
+        Ok(if is_dir { path } else { path.join(SINGLE_FILE_NAME) })
+    }
+
+    /// Copies the contents of a directory, or a single file.
+    async fn copy_to_temp_dir(&self, node: Node, tree: SourceTree) -> Result<TempDir> {
         // Copy through a tar stream, which also merges the layers of the source.
         let images = self.session.images().clone();
         let dir = images.create_temp_dir()?;
-        let path = dir.path().to_owned();
         let (reader, writer) = std::io::pipe().map_err(BuildError::io("copy files for a mount"))?;
-        let is_dir = node.is_dir();
         let write = spawn_blocking(move || {
             let _tree = tree;
             let entries = entries_for(&node)?;
@@ -170,43 +194,76 @@ impl Stage {
         });
         let (write_result, unpack_result) = tokio::join!(write, images.unpack(reader, dir, true));
         write_result??;
-        let dir = unpack_result?;
-
-        mounts._dirs.push(dir);
-        Ok(if is_dir { path } else { path.join(SINGLE_FILE_NAME) })
+        Ok(unpack_result?)
     }
 
-    /// Returns the directory of a cache mount, which persists across builds.
-    async fn cache_dir(
-        &self,
-        spec: &MountSpec,
-        target: &Path,
-        mounts: &mut RunMounts,
-    ) -> Result<PathBuf> {
-        let builder = &self.session.builder;
+    /// Returns the ID of a cache mount, and the name of its directory and lock.
+    fn cache_id(&self, spec: &MountSpec, target: &Path) -> (String, String) {
         let mut id = spec.id.clone().unwrap_or_else(|| target.to_string_lossy().into_owned());
         if let Some(namespace) = self.session.request.build_args.get(CACHE_NAMESPACE_ARG) {
             id = format!("{namespace}/{id}");
         }
         let name = self.session.scope_key(CacheKey::new("cache").with(&id)).finish();
+        (id, name)
+    }
 
-        let lock = builder.named_lock(&name);
-        match spec.sharing {
-            Sharing::Shared => {}
-            Sharing::Locked => mounts.locks.push(lock.lock_owned().await),
-            Sharing::Private => match lock.try_lock_owned() {
-                Ok(lock) => mounts.locks.push(lock),
-                // Another build is using the cache, so start with an empty directory.
-                Err(_) => {
-                    let dir = self.session.images().create_temp_dir()?;
-                    let path = dir.path().to_owned();
-                    mounts._dirs.push(dir);
-                    return Ok(path);
-                }
-            },
+    /// Locks each cache of a step once, in the order of their names, so that steps cannot deadlock.
+    /// Returns an empty directory for each private cache that another step is using, by name.
+    async fn lock_caches(
+        &self,
+        planned: &[PlannedMount],
+        mounts: &mut RunMounts,
+    ) -> Result<BTreeMap<String, PathBuf>> {
+        let mut caches = BTreeMap::new();
+        for mount in planned.iter().filter(|mount| mount.spec.kind == MountType::Cache) {
+            let (_, name) = self.cache_id(&mount.spec, &mount.target);
+            let sharing = caches.entry(name).or_insert(Sharing::Shared);
+            *sharing = mount.spec.sharing.max(*sharing);
         }
 
-        let dir = builder.cache_mount_dir.join(name);
+        let mut substitutes = BTreeMap::new();
+        for (name, sharing) in caches {
+            let lock = self.session.builder.named_lock(&name);
+            match sharing {
+                Sharing::Shared => {}
+                Sharing::Locked => mounts.locks.push(lock.lock_owned().await),
+                Sharing::Private => match lock.try_lock_owned() {
+                    Ok(lock) => mounts.locks.push(lock),
+                    Err(_) => {
+                        let dir = self.session.images().create_temp_dir()?;
+                        substitutes.insert(name, dir.path().to_owned());
+                        mounts._dirs.push(dir);
+                    }
+                },
+            }
+        }
+        Ok(substitutes)
+    }
+
+    /// Returns the directory of a cache mount, which persists unless it is one of `substitutes`.
+    async fn cache_dir(
+        &self,
+        spec: &MountSpec,
+        target: &Path,
+        initial: Option<(Node, SourceTree)>,
+        substitutes: &BTreeMap<String, PathBuf>,
+    ) -> Result<PathBuf> {
+        let (id, name) = self.cache_id(spec, target);
+        let dir = match substitutes.get(&name) {
+            Some(dir) => dir.clone(),
+            None => self.session.builder.cache_mount_dir.join(name),
+        };
+
+        if let Some((node, tree)) = initial
+            && !tokio::fs::try_exists(dir.join(CONTENT_DIR)).await.unwrap_or(false)
+        {
+            let meta = node.meta.clone();
+            let files = self.copy_to_temp_dir(node, tree).await?;
+            let dir = dir.clone();
+            let result = spawn_blocking(move || fill_cache_dir(&dir, files, &meta)).await?;
+            result.map_err(BuildError::io(format!("create cache {id}")))?;
+        }
+
         let mode = spec.mode.unwrap_or(0o755);
         let owner = spec.owner;
         spawn_blocking(move || {
@@ -237,6 +294,8 @@ impl Stage {
                 )));
             }
             mounts.secret_env.0.push(format!("{name}={value}"));
+        }
+        if spec.target.is_empty() {
             return Ok(());
         }
 
@@ -279,6 +338,21 @@ fn create_cache_dir(
         chown(&content, Some(uid), Some(gid))?;
     }
     Ok(content)
+}
+
+/// Makes `files`, with the owner and mode of `meta`, the data of the cache mount in `dir`, unless a
+/// concurrent step has already created the cache.
+fn fill_cache_dir(dir: &Path, files: TempDir, meta: &fs::Metadata) -> std::io::Result<()> {
+    chown(files.path(), Some(meta.uid()), Some(meta.gid()))?;
+    fs::set_permissions(files.path(), meta.permissions())?;
+    fs::create_dir_all(dir)?;
+
+    match renameat_with(CWD, files.path(), CWD, dir.join(CONTENT_DIR), RenameFlags::NOREPLACE) {
+        Ok(()) => files.keep(),
+        Err(Errno::EXIST) => {}
+        Err(error) => return Err(error.into()),
+    }
+    Ok(())
 }
 
 /// Name of a single bind-mounted file within its temporary directory.

@@ -19,7 +19,7 @@ use crate::dialect::Dialect;
 use crate::download;
 use crate::entitlement::Entitlement;
 use crate::error::{BuildError, Result};
-use crate::git::Repository;
+use crate::git::{KEEP_GIT_DIR_ARG, Repository, parse_bool};
 use crate::restriction::StackRestriction;
 use crate::result::BuildResult;
 use crate::source_tree::SourceTree;
@@ -188,7 +188,12 @@ impl Context {
     }
 
     /// Fetches a context from the URL of a Git repository, an archive or a Dockerfile.
-    pub(crate) async fn from_url(git: &GitClient, images: &ImageStore, url: &str) -> Result<Self> {
+    pub(crate) async fn from_url(
+        git: &GitClient,
+        images: &ImageStore,
+        url: &str,
+        build_args: &BTreeMap<String, String>,
+    ) -> Result<Self> {
         let dir = images.create_temp_dir()?;
         if !Repository::is_git_url(url) {
             let name = download::fetch(images, url, None, dir.path()).await?;
@@ -196,8 +201,12 @@ impl Context {
         }
 
         let repository = Repository::parse(url)?;
-        repository.fetch(git, images, dir.path(), false).await?;
-        Self::new(Arc::new(dir)).subdir(repository.subdir).await
+        let keep_git_dir = match build_args.get(KEEP_GIT_DIR_ARG) {
+            Some(value) if !value.is_empty() => parse_bool(KEEP_GIT_DIR_ARG, value)?,
+            _ => false,
+        };
+        repository.fetch(git, images, dir.path(), keep_git_dir).await?;
+        Self::new(Arc::new(dir)).subdir(&repository.subdir).await
     }
 
     /// Creates a context from the file `name` in `download`, which is an archive or a Dockerfile.

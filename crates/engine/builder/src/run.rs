@@ -99,9 +99,10 @@ impl Stage {
     fn proxy_env(&self) -> impl Iterator<Item = String> {
         self.session
             .global_args
-            .proxies()
+            .proxies(self.session.request.dialect)
+            .into_iter()
             .filter(|(name, _)| {
-                !self.state.has_env(name) && !self.state.build_args.contains_key(*name)
+                !self.state.has_env(name) && !self.state.build_args.contains_key(name)
             })
             .map(|(name, value)| format!("{name}={value}"))
     }
@@ -142,7 +143,9 @@ impl Stage {
         };
 
         // In `RUN <<EOF`, the heredoc is the whole command.
-        match run.heredocs.first().filter(|heredoc| heredoc.marker == *line) {
+        let is_whole_command =
+            |heredoc: &&Heredoc| heredoc.marker.split_whitespace().eq(line.split_whitespace());
+        match run.heredocs.first().filter(is_whole_command) {
             Some(Heredoc { content, .. }) if content.starts_with("#!") => {
                 Invocation { args: vec![SCRIPT_PATH.to_owned()], script: Some(content.clone()) }
             }

@@ -1,9 +1,10 @@
 //! The filesystems from which a step copies or mounts files, and the digests of these files.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use swarm_build_context::{Snapshot, read_capabilities};
-use swarm_image::{LayerDigests, Node, Tree};
+use swarm_image::{LayerDigests, Node, TempDir, Tree};
 
 use crate::error::{BuildError, Result};
 
@@ -17,16 +18,24 @@ pub struct SourceTree {
     snapshot: Option<Snapshot>,
     /// Set for a stage or an image.
     layer_dirs: Vec<PathBuf>,
+    /// The root of a stage without layers.
+    _empty_dir: Option<Arc<TempDir>>,
 }
 
 impl SourceTree {
     /// `root` is the root of the context, which may be a subdirectory of the snapshot.
     pub fn for_context(root: PathBuf, snapshot: Option<Snapshot>) -> Self {
-        Self { tree: Tree::new(vec![root]), snapshot, layer_dirs: Vec::new() }
+        Self { tree: Tree::new(vec![root]), snapshot, ..Self::default() }
     }
 
     pub fn for_layers(layer_dirs: Vec<PathBuf>) -> Self {
-        Self { tree: Tree::new(layer_dirs.clone()), snapshot: None, layer_dirs }
+        Self { tree: Tree::new(layer_dirs.clone()), layer_dirs, ..Self::default() }
+    }
+
+    /// Returns the files of `scratch`. `dir` must be empty.
+    pub fn for_scratch(dir: TempDir) -> Self {
+        let tree = Tree::new(vec![dir.path().to_owned()]);
+        Self { tree, _empty_dir: Some(Arc::new(dir)), ..Self::default() }
     }
 
     /// Calls `hash` with the digests of the files, and stores the new ones for the next build.

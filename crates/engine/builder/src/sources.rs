@@ -1,7 +1,7 @@
 //! Resolves the source paths and glob patterns of `COPY` and `ADD`.
 
 use std::collections::{HashMap, HashSet};
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use swarm_dockerfile::Glob;
@@ -22,14 +22,22 @@ const GLOBSTAR: &str = "**";
 /// A file or directory to copy.
 #[derive(Debug, Clone)]
 pub struct SourceMatch {
-    /// The matched node, with symlinks followed.
     pub node: Node,
     /// The requested path, without the prefix before `/./`.
     pub path: PathBuf,
 }
 
+/// The meaning of a source, which `--parents` changes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Matching {
+    /// `**` matches one name, like `*`. A symlink that matches is followed.
+    Plain,
+    /// `**` matches any number of directories. A symlink that matches is copied.
+    Parents,
+}
+
 /// Returns the matches of a path or pattern, never escaping `tree`. Performs blocking I/O.
-pub fn find(tree: &Tree, pattern: &str) -> Result<Vec<SourceMatch>> {
+pub fn find(tree: &Tree, pattern: &str, matching: Matching) -> Result<Vec<SourceMatch>> {
     if pattern.len() > MAX_PATH {
         let length = pattern.len();
         return Err(BuildError::Rejected(format!(
@@ -45,9 +53,19 @@ pub fn find(tree: &Tree, pattern: &str) -> Result<Vec<SourceMatch>> {
         let mut components = split_components(base);
         let stripped_components = components.len();
         components.extend(split_components(relative));
+        if matching == Matching::Plain {
+            for name in components.iter_mut().filter(|name| name.as_str() == GLOBSTAR) {
+                *name = "*".to_owned();
+            }
+        }
 
-        let mut search =
-            Search { tree, matches: Vec::new(), path_ids: HashMap::new(), stripped_components };
+        let mut search = Search {
+            tree,
+            matching,
+            matches: Vec::new(),
+            path_ids: HashMap::new(),
+            stripped_components,
+        };
         search.run(root, &components).map_err(BuildError::io(context()))?;
         matches = search.matches;
     }
@@ -69,6 +87,7 @@ fn split_components(path: &str) -> Vec<String> {
 
 struct Search<'a> {
     tree: &'a Tree,
+    matching: Matching,
     matches: Vec<SourceMatch>,
     /// IDs of the visited paths, used for deduplication because a pattern can reach a path many
     /// times.
@@ -98,17 +117,15 @@ impl Search<'_> {
                 self.add_match(node, &path)?;
                 continue;
             };
-            if !node.is_dir() {
-                continue;
-            }
+            let Some(node) = self.follow(node)?.filter(Node::is_dir) else { continue };
 
             // Push in reverse, so that children are visited in order.
             for (child_name, child) in self.children(&node, name)?.into_iter().rev() {
                 let path = path.join(child_name);
                 if name != GLOBSTAR {
                     stack.push((child, remaining, path));
-                } else if child.is_dir() && child.path.starts_with(&node.path) {
-                    // `**` does not follow symlinks out of the directory, which could form a cycle.
+                } else if child.is_dir() {
+                    // `**` does not follow symlinks, which could form a cycle.
                     stack.push((child, names, path));
                 }
             }
@@ -125,6 +142,15 @@ impl Search<'_> {
             let message = format!("pattern matches more than {MAX_MATCHES} files");
             return Err(std::io::Error::other(message));
         }
+        let node = match self.matching {
+            Matching::Plain => self.follow(node)?,
+            Matching::Parents => Some(node),
+        };
+        let Some(node) = node else {
+            let message = format!("\"{}\": not found: the symlink has no target", path.display());
+            return Err(std::io::Error::other(message));
+        };
+
         let path = path.iter().skip(self.stripped_components).collect();
         self.matches.push(SourceMatch { node, path });
         Ok(())
@@ -142,22 +168,19 @@ impl Search<'_> {
 
         let mut children = Vec::new();
         for name in names {
-            if let Some(child) = self.child(dir, &name)? {
+            if let Some(child) = Tree::child(dir, &name)? {
                 children.push((name, child));
             }
         }
         Ok(children)
     }
 
-    /// Returns the named entry of a directory, following symlinks.
-    fn child(&self, dir: &Node, name: &OsStr) -> std::io::Result<Option<Node>> {
-        let child = Tree::child(dir, name)?;
-        match &child {
-            Some(link) if link.meta.is_symlink() => {
-                Ok(self.tree.resolve(&link.path, true)?.target().cloned())
-            }
-            _ => Ok(child),
+    /// Returns the target of a symlink, or `node` itself if it is none.
+    fn follow(&self, node: Node) -> std::io::Result<Option<Node>> {
+        if !node.meta.is_symlink() {
+            return Ok(Some(node));
         }
+        Ok(self.tree.resolve(&node.path, true)?.target().cloned())
     }
 }
 
@@ -180,7 +203,7 @@ mod tests {
         std::os::unix::fs::symlink("/etc/passwd", dir.path().join("out")).unwrap();
         let tree = Tree::new(vec![dir.path().to_owned()]);
         let paths = |text: &str| {
-            let matches = find(&tree, text).unwrap();
+            let matches = find(&tree, text, Matching::Parents).unwrap();
             matches
                 .iter()
                 .map(|entry| entry.path.to_string_lossy().into_owned())
@@ -192,14 +215,16 @@ mod tests {
         assert_eq!(paths("a/./b/z.txt"), ["b/z.txt"]);
         assert_eq!(paths("."), [""]);
         assert_eq!(paths("*.none"), Vec::<String>::new());
-        assert_eq!(find(&tree, "link").unwrap()[0].node.path, Path::new("/x.txt"));
+        let link = |matching| find(&tree, "link", matching).unwrap().remove(0).node.path;
+        assert_eq!(link(Matching::Plain), Path::new("/x.txt"));
+        assert_eq!(link(Matching::Parents), Path::new("/link"));
         // A naive search would take exponential time on this tree.
         let deep = vec!["d"; 60].join("/");
         fs::create_dir_all(dir.path().join(&deep)).unwrap();
         fs::write(dir.path().join(&deep).join("end"), "").unwrap();
         assert_eq!(paths(&format!("{}end", "**/".repeat(40))), [format!("{deep}/end")]);
-        for missing in ["none", "out", "x.txt/y"] {
-            assert!(find(&tree, missing).is_err(), "{missing}");
+        for missing in ["none", "out", "ou*", "x.txt/y"] {
+            assert!(find(&tree, missing, Matching::Plain).is_err(), "{missing}");
         }
     }
 
@@ -216,7 +241,8 @@ mod tests {
         }
         let tree = Tree::new(vec![top.clone()]);
         for text in [deep.as_str(), "**/d"] {
-            assert!(find(&tree, text).unwrap().iter().any(|entry| entry.path == Path::new(&deep)));
+            let matches = find(&tree, text, Matching::Parents).unwrap();
+            assert!(matches.iter().any(|entry| entry.path == Path::new(&deep)));
         }
         swarm_disk::remove_tree(&top).unwrap();
     }

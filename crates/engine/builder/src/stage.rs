@@ -8,7 +8,9 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use swarm_dockerfile::{Base, Budget, Command, Instruction, PlannedStage, Step, parse_trigger};
-use swarm_image::{CachedStep, Image, ImageError, Layer, Platform, PullOptions, Restriction, Tree};
+use swarm_image::{
+    CachedStep, Image, ImageError, Layer, Node, Platform, PullOptions, Restriction, Tree,
+};
 use swarm_reference::ImageRef;
 use tokio::task::spawn_blocking;
 
@@ -140,6 +142,7 @@ impl Stage {
                     session.lease.add(&result.state.layers);
                     self.state = ImageState::from_result(&result.state);
                 }
+                _ if self.is_scratch(name) => self.state = ImageState::scratch(),
                 _ => {
                     let platform = match &planned.platform {
                         Some(text) => text.parse()?,
@@ -361,9 +364,14 @@ impl Stage {
                     continue;
                 }
                 let lookup = |name: &str| self.state.variable(name);
-                let default = argument
-                    .expand_default(escape, &lookup, &budget)
-                    .map_err(BuildError::rejected)?;
+                // A default such as `${B:?}` must not fail if the client replaces it.
+                let default = if self.session.request.build_args.contains_key(&argument.name) {
+                    None
+                } else {
+                    argument
+                        .expand_default(escape, &lookup, &budget)
+                        .map_err(BuildError::rejected)?
+                };
                 if let Some(value) = self.session.global_args.stage_arg_value(argument, default) {
                     key.add(&value);
                     self.state.build_args.insert(argument.name.clone(), value);
@@ -382,7 +390,7 @@ impl Stage {
         spawn_blocking(move || {
             let walk = tree.resolve(&path, true);
             let context = format!("find {} in the image", path.display());
-            Ok(walk.map_err(BuildError::io(context))?.target().is_some())
+            Ok(walk.map_err(BuildError::io(context))?.target().is_some_and(Node::is_dir))
         })
         .await?
     }
@@ -535,6 +543,7 @@ impl Stage {
             (Some(index), _) => self.dependency_state(index).await?.layers.clone(),
             (None, Some(NamedContext::Files(files))) => return Ok(files.source_tree()),
             (None, Some(NamedContext::Build(result))) => result.state.layers.clone(),
+            (None, _) if self.is_scratch(name) => Vec::new(),
             (None, _) => {
                 let image = self.resolve_image(name, &self.session.platform).await;
                 image
@@ -545,7 +554,19 @@ impl Stage {
                     .layers
             }
         };
+
+        if layers.is_empty() {
+            return Ok(SourceTree::for_scratch(self.session.images().create_temp_dir()?));
+        }
         Ok(SourceTree::for_layers(self.session.images().unpack_layers(&layers).await?))
+    }
+
+    /// Returns whether `name`, or the image that a named context replaces it with, is `scratch`.
+    fn is_scratch(&self, name: &str) -> bool {
+        match self.session.named_context(name) {
+            Some(NamedContext::Image(replacement)) => replacement == "scratch",
+            _ => name == "scratch",
+        }
     }
 }
 

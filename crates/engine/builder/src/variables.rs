@@ -5,20 +5,11 @@ use std::collections::BTreeMap;
 use swarm_dockerfile::{Argument, Budget, Dockerfile, Instruction, ParseError};
 use swarm_image::Platform;
 
+use crate::dialect::Dialect;
+
 /// Proxy variables, which commands receive without an `ARG`. They do not affect a step's result, so
 /// they are excluded from its cache key.
-const PROXY_VARS: [&str; 10] = [
-    "HTTP_PROXY",
-    "http_proxy",
-    "HTTPS_PROXY",
-    "https_proxy",
-    "FTP_PROXY",
-    "ftp_proxy",
-    "NO_PROXY",
-    "no_proxy",
-    "ALL_PROXY",
-    "all_proxy",
-];
+const PROXY_VARS: [&str; 5] = ["HTTP_PROXY", "HTTPS_PROXY", "FTP_PROXY", "NO_PROXY", "ALL_PROXY"];
 
 /// Build argument that clamps image and file timestamps, in seconds since the Unix epoch.
 const EPOCH_ARG: &str = "SOURCE_DATE_EPOCH";
@@ -46,6 +37,7 @@ impl GlobalArgs {
         file: &Dockerfile,
         build_args: &BTreeMap<String, String>,
         target: &Platform,
+        target_stage: Option<&str>,
     ) -> Result<Self, ParseError> {
         let mut declared = BTreeMap::new();
         for (kind, platform) in [("TARGET", target), ("BUILD", &Platform::host())] {
@@ -54,10 +46,20 @@ impl GlobalArgs {
             for (name, value) in [
                 ("PLATFORM", platform.to_string()),
                 ("OS", platform.os.clone()),
+                ("OSVERSION", String::new()),
                 ("ARCH", platform.architecture.clone()),
                 ("VARIANT", variant),
             ] {
                 declared.insert(format!("{kind}{name}"), value);
+            }
+        }
+
+        let last_stage = file.stages.last().and_then(|stage| stage.name.as_deref());
+        let stage = target_stage.filter(|name| !name.is_empty()).or(last_stage);
+        declared.insert("TARGETSTAGE".to_owned(), stage.unwrap_or("default").to_owned());
+        for (name, value) in &mut declared {
+            if let Some(provided) = build_args.get(name) {
+                value.clone_from(provided);
             }
         }
 
@@ -88,9 +90,19 @@ impl GlobalArgs {
         provided.or(default).or_else(|| self.get(&argument.name))
     }
 
-    /// Returns the proxy variables, which need no `ARG`.
-    pub fn proxies(&self) -> impl Iterator<Item = (&String, &String)> {
-        self.build_args.iter().filter(|(name, _)| PROXY_VARS.contains(&name.as_str()))
+    /// Returns the proxy variables, which need no `ARG`. BuildKit sets each in uppercase and in
+    /// lowercase, because programs read only one of the two.
+    pub fn proxies(&self, dialect: Dialect) -> BTreeMap<String, String> {
+        let mut proxies = BTreeMap::new();
+        for (name, value) in self.build_args.iter().filter(|(name, _)| is_proxy(name)) {
+            if dialect.is_classic() {
+                proxies.insert(name.clone(), value.clone());
+            } else if !value.is_empty() {
+                proxies.insert(name.to_ascii_uppercase(), value.clone());
+                proxies.insert(name.to_ascii_lowercase(), value.clone());
+            }
+        }
+        proxies
     }
 
     /// Returns the build arguments that no `ARG` declares, including those in `unset`, which have
@@ -100,18 +112,23 @@ impl GlobalArgs {
         names.filter(|name| !is_predefined(name) && !is_declared(file, name)).cloned().collect()
     }
 
-    /// Parses the [`EPOCH_ARG`] build argument, if it is set.
+    /// Parses [`EPOCH_ARG`], if the client or a global `ARG` sets it.
     pub fn source_date_epoch(&self) -> Result<Option<u64>, InvalidEpoch> {
-        let Some(text) = self.build_args.get(EPOCH_ARG).filter(|text| !text.is_empty()) else {
+        let text = self.build_args.get(EPOCH_ARG).or(self.declared.get(EPOCH_ARG));
+        let Some(text) = text.filter(|text| !text.is_empty()) else {
             return Ok(None);
         };
         text.parse().map(Some).map_err(|_| InvalidEpoch { value: text.clone() })
     }
 }
 
+fn is_proxy(name: &str) -> bool {
+    PROXY_VARS.iter().any(|proxy| proxy.eq_ignore_ascii_case(name))
+}
+
 /// Returns whether a build argument has an effect without an `ARG`.
 fn is_predefined(name: &str) -> bool {
-    PROXY_VARS.contains(&name) || name == EPOCH_ARG || name.starts_with(BUILDKIT_ARG_PREFIX)
+    is_proxy(name) || name == EPOCH_ARG || name.starts_with(BUILDKIT_ARG_PREFIX)
 }
 
 /// Returns whether an `ARG` declares `name`, globally or in any stage.
@@ -132,12 +149,26 @@ mod tests {
     fn build_args_override_defaults() {
         let file = Dockerfile::parse("ARG V=1\nARG W=$V.2\nFROM a:$W\nARG V\nARG X=9").unwrap();
         let build_args = [("V".to_owned(), "3".to_owned()), ("Y".to_owned(), String::new())].into();
-        let global = GlobalArgs::new(&file, &build_args, &Platform::host()).unwrap();
+        let global = GlobalArgs::new(&file, &build_args, &Platform::host(), None).unwrap();
         assert_eq!(global.get("W").as_deref(), Some("3.2"));
         assert_eq!(global.get("TARGETOS").as_deref(), Some("linux"));
         let argument = |name: &str| Argument { name: name.to_owned(), default: None };
         assert_eq!(global.stage_arg_value(&argument("V"), Some("0".into())).as_deref(), Some("3"));
         assert_eq!(global.stage_arg_value(&argument("X"), Some("9".into())).as_deref(), Some("9"));
         assert_eq!(global.unused_build_args(&file, &["X".into(), "Z".into()]), ["Y", "Z"]);
+    }
+
+    #[test]
+    fn predefined_args_match_buildkit() {
+        let file = Dockerfile::parse("ARG SOURCE_DATE_EPOCH=7\nFROM a AS last").unwrap();
+        let build_args = [("HTTP_PROXY", "p"), ("TARGETARCH", "mine")]
+            .map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let global = GlobalArgs::new(&file, &build_args.into(), &Platform::host(), None).unwrap();
+
+        let proxies: Vec<String> = global.proxies(Dialect::BuildKit).into_keys().collect();
+        assert_eq!(proxies, ["HTTP_PROXY", "http_proxy"]);
+        assert_eq!(global.get("TARGETSTAGE").as_deref(), Some("last"));
+        assert_eq!(global.get("TARGETARCH").as_deref(), Some("mine"));
+        assert_eq!(global.source_date_epoch().unwrap(), Some(7));
     }
 }

@@ -133,7 +133,7 @@ impl ImageError {
     }
 
     /// Returns whether the registry is temporarily unable to answer.
-    pub(crate) fn is_outage(&self) -> bool {
+    pub fn is_outage(&self) -> bool {
         self.is_transient() || matches!(self, Self::Timeout { .. } | Self::Unreachable { .. })
     }
 

@@ -108,7 +108,7 @@ pub use self::repository::{
 };
 pub use self::restriction::Restriction;
 pub use self::summary::ImageSummary;
-pub use self::temp_dir::{TempDir, is_archive};
+pub use self::temp_dir::{TempDir, is_archive, list_archive_dirs};
 pub use self::tree::{Node, Resolution, Tree};
 pub use self::unpacker::{LayerStream, MAX_CONCURRENT_LAYERS, Unpacker};
 pub use swarm_logging::excerpt;

@@ -1,8 +1,9 @@
 //! Temporary build directories on the image store's filesystem.
 
+use std::collections::BTreeSet;
 use std::io::Read;
 use std::os::unix::fs::PermissionsExt;
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 
 use tokio::task::spawn_blocking;
 
@@ -81,6 +82,22 @@ impl ImageStore {
         })
         .await?
     }
+}
+
+/// Returns the directories that have an entry of their own in an archive, such as `usr/bin`.
+/// Performs blocking I/O.
+pub fn list_archive_dirs(file: impl Read) -> std::io::Result<BTreeSet<PathBuf>> {
+    let mut archive = tar::Archive::new(compression::decompress_any(file)?);
+    let mut dirs = BTreeSet::new();
+    for entry in archive.entries()? {
+        let entry = entry?;
+        if entry.header().entry_type().is_dir() {
+            let path = entry.path()?;
+            let names = path.components().filter(|name| matches!(name, Component::Normal(_)));
+            dirs.insert(names.collect::<PathBuf>());
+        }
+    }
+    Ok(dirs)
 }
 
 /// Returns whether `file` is a tar archive, optionally compressed. Performs blocking I/O.

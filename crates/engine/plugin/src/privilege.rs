@@ -1,4 +1,6 @@
 //! The host access that a plugin requires, in Docker's terms. Performs no I/O.
+//!
+//! In Docker: <https://github.com/moby/moby/blob/v28.5.2/plugin/backend_linux.go>.
 
 use std::collections::BTreeSet;
 

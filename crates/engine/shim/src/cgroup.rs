@@ -253,6 +253,7 @@ pub fn kill(cgroup: &str) {
 fn kill_tree(directory: &Path) {
     // `cgroup.kill` (cgroup v2, Linux 5.14) kills all processes atomically, so none can escape by
     // forking.
+    // https://github.com/torvalds/linux/blob/v6.12/Documentation/admin-guide/cgroup-v2.rst
     let kill_file = directory.join("cgroup.kill");
     if kill_file.exists() && fs::write(kill_file, "1").is_ok() {
         return;

@@ -16,6 +16,7 @@ pub mod inode;
 pub mod layer_writer;
 pub mod log;
 pub mod mount_flags;
+pub mod oci_runtime;
 pub mod open_tree;
 pub mod output;
 pub mod overwrite;

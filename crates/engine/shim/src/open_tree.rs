@@ -91,26 +91,27 @@ pub struct Attributes {
     pub user_namespace: Option<RawFd>,
 }
 
+const CLONE: OpenTreeFlags = OpenTreeFlags::OPEN_TREE_CLONE.union(OpenTreeFlags::OPEN_TREE_CLOEXEC);
+
 impl DetachedMount {
     /// Clones the mount at `source` without its submounts.
     pub fn open_single(source: &Path, attributes: Attributes) -> io::Result<Self> {
-        let recursive = false;
-        Self::open(source, recursive, attributes)
+        Self::from_fd(open_tree(rustix::fs::CWD, source, CLONE)?, attributes)
     }
 
     /// Clones the mount at `source` with its submounts.
     pub fn open_recursive(source: &Path, attributes: Attributes) -> io::Result<Self> {
-        let recursive = true;
-        Self::open(source, recursive, attributes)
+        let flags = CLONE | OpenTreeFlags::AT_RECURSIVE;
+        Self::from_fd(open_tree(rustix::fs::CWD, source, flags)?, attributes)
     }
 
     /// Clones the mount at `source`, including submounts if `recursive` is set.
     pub fn open(source: &Path, recursive: bool, attributes: Attributes) -> io::Result<Self> {
-        let mut flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
         if recursive {
-            flags |= OpenTreeFlags::AT_RECURSIVE;
+            Self::open_recursive(source, attributes)
+        } else {
+            Self::open_single(source, attributes)
         }
-        Self::from_fd(open_tree(rustix::fs::CWD, source, flags)?, attributes)
     }
 
     /// Wraps an existing clone and applies `attributes`.

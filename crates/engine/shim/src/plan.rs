@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
+use crate::oci_runtime::OciRuntime;
 use crate::restricted_paths::RestrictedPaths;
 use crate::spec::{
     Device, DeviceRule, IdKind, IdMap, NetworkMode, Propagation, Resources, Sharing, Ulimit,
@@ -85,6 +86,9 @@ pub struct Plan {
     pub stdin: bool,
     /// Hooks to run on the host during container creation, paired with their lifecycle stage.
     pub hooks: Vec<(String, Hook)>,
+    /// The runtime that creates the container's processes, or `None` for the built-in one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub runtime: Option<OciRuntime>,
 }
 
 /// Source of a container's `/dev/shm`.

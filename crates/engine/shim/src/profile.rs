@@ -1,5 +1,7 @@
 //! Default container security profile: capabilities and limits. See [`device`] for device rules and
 //! [`seccomp`] for the system call filter.
+//!
+//! In Docker: <https://github.com/moby/moby/blob/v28.5.2/oci/defaults.go>.
 
 pub mod device;
 pub mod seccomp;

@@ -9,11 +9,13 @@
 //! - `process` prepares the main process to execute its command; `exec` runs additional commands.
 //! - `streams` manages both ends of the main process's standard streams.
 //! - `serve` is the event loop that runs after setup.
+//! - `oci` replaces `process` and `exec` for a container that has an external runtime.
 //! - `offline_copy` is a separate entry point for file operations on stopped containers.
 
 mod capabilities;
 mod exec;
 mod files;
+mod oci;
 mod offline_copy;
 mod pipe;
 mod process;
@@ -51,8 +53,10 @@ use crate::cgroup::scope::ScopeError;
 use crate::error::{Context, OperationError};
 use crate::log::WriterSettings;
 use crate::log::writer::Writer;
+use crate::oci_runtime::OciRuntime;
 use crate::open_tree::{HostRoot, SharedMounts};
 use crate::plan::{SetupReport, StandardStreams, file};
+use crate::spec::NetworkMode;
 use crate::wire::Failure;
 
 /// Subcommand for file operations on a stopped container.
@@ -148,7 +152,8 @@ impl Arguments {
 /// exits.
 fn run(arguments: &Arguments) -> Result<(), ShimError> {
     detach()?;
-    let cgroup = planned_cgroup(arguments)?;
+    let PlanSummary { id, cgroup, network, runtime } = read_plan(&arguments.dir)?;
+    let runtime = runtime.map(|runtime| oci::Driver::new(runtime, id, &network));
     crate::cgroup::enter_scope(&cgroup)?;
 
     // Open the host's mounts before unsharing. Afterwards, the same paths would lead to this
@@ -181,6 +186,7 @@ fn run(arguments: &Arguments) -> Result<(), ShimError> {
                 pipes,
                 &notifier.registration_sender,
                 (&shared, host),
+                runtime.as_ref(),
             );
 
             let line = serde_json::to_vec(&report).unwrap_or_default();
@@ -197,6 +203,9 @@ fn run(arguments: &Arguments) -> Result<(), ShimError> {
     let pid = match report {
         SetupReport::Created { pid } => pid,
         SetupReport::Failed { .. } => {
+            if let Some(runtime) = &runtime {
+                runtime.delete();
+            }
             send_report(&report);
             return Ok(());
         }
@@ -214,20 +223,19 @@ fn run(arguments: &Arguments) -> Result<(), ShimError> {
         init_pid: Pid::from_raw(pid),
         start_pipes: Some(serve::StartPipes { start: start_write, status: status_read }),
         started_at: None,
+        runtime,
     };
     Ok(serve::run(container, listener, streams, log, notifier)?)
 }
 
-/// Reads only the cgroup from the plan, because the shim would retain the memory that the whole
-/// plan requires.
-fn planned_cgroup(arguments: &Arguments) -> Result<String, OperationError> {
-    #[derive(serde::Deserialize)]
-    struct Location {
-        cgroup: String,
-    }
-
-    let location: Location = read_plan(&arguments.dir)?;
-    Ok(location.cgroup)
+/// The part of the plan that the shim reads. It would retain the memory that the whole plan
+/// requires.
+#[derive(serde::Deserialize)]
+struct PlanSummary {
+    id: String,
+    cgroup: String,
+    network: NetworkMode,
+    runtime: Option<OciRuntime>,
 }
 
 /// Reads the plan in the container's persistent directory, or the part of it that `T` describes.

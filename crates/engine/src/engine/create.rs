@@ -12,6 +12,7 @@ use aws_lc_rs::digest::{SHA256, digest};
 use swarm_disk::Level;
 use swarm_image::{Image, ImageConfig, ImageError};
 use swarm_shim::exit::now_nanos;
+use swarm_shim::oci_runtime::{OciRuntime, Unsupported};
 use swarm_shim::overwrite::overwrite;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::spawn_blocking;
@@ -259,10 +260,15 @@ impl Engine {
         let stop_signal =
             resolve::stop_signal(&spec, image).map_err(EngineError::invalid_spec(&name))?;
 
+        let runtime = self.select_runtime(&spec)?;
+
         self.claim_volumes(id, &spec)?;
         let mounts = self.resolve_mounts(id, &spec, image, &mut volumes)?;
 
-        let plan = self.build_plan(id, &spec, &rootfs, mounts)?;
+        let plan = Plan { runtime, ..self.build_plan(id, &spec, &rootfs, mounts)? };
+        if let Some(runtime) = &plan.runtime {
+            runtime.check(&plan).map_err(EngineError::invalid_spec(&name))?;
+        }
 
         let secret_files = std::mem::take(&mut spec.files);
         let secret_env = std::mem::take(&mut spec.secret_env);
@@ -297,6 +303,32 @@ impl Engine {
         swarm_disk::with_reserved_space(&dir, || write_files(&record, &dir))
             .map_err(EngineError::io(format!("create container {name}")))?;
         Ok(PendingContainer { record: Arc::new(record), secret_files, secret_env })
+    }
+
+    /// Returns the container's runtime, or `None` for the built-in one.
+    fn select_runtime(&self, spec: &ContainerSpec) -> Result<Option<OciRuntime>, EngineError> {
+        // Plugins and build steps need options that only the built-in runtime has.
+        if spec.runtime.is_empty() && (spec.owner == Owner::Plugin || spec.image.is_empty()) {
+            return Ok(None);
+        }
+
+        let found = self.runtime_config().find_runtime(&spec.runtime);
+        let Some(runtime) = found.map_err(EngineError::invalid_spec(&spec.name))? else {
+            return Ok(None);
+        };
+        let unsupported = |option| Unsupported::Option { runtime: runtime.name.clone(), option };
+
+        // After this error, a task with `--userns auto` is created in the host's user namespace.
+        if spec.users.is_some() {
+            let message = unsupported("a private user namespace").to_string();
+            return Err(EngineError::UserNamespace { container: spec.name.clone(), message });
+        }
+
+        let profile = spec.apparmor.as_deref();
+        if runtime.is_gvisor() && profile.is_some_and(|name| name != crate::apparmor::UNCONFINED) {
+            return Err(EngineError::invalid_spec(&spec.name)(unsupported("an AppArmor profile")));
+        }
+        Ok(Some(runtime.clone()))
     }
 
     /// Resolves the container's CDI devices against the current spec files. Performs blocking I/O.
@@ -379,6 +411,7 @@ impl Engine {
             terminal: spec.tty.then_some(spec.console),
             stdin: spec.stdin,
             hooks: Vec::new(),
+            runtime: None,
         })
     }
 

@@ -78,7 +78,9 @@ impl Engine {
         let cmd = command_line(&check.test);
         let spec = ExecSpec { cmd, timeout: Some(timeout), ..ExecSpec::default() };
 
-        let (failure, code, output) = match self.run_command(entry, spec).await {
+        let executed = self.run_command(entry, spec).await;
+        let is_not_executable = matches!(executed, Err(EngineError::NotExecutable { .. }));
+        let (failure, code, output) = match executed {
             Ok(result) if result.timed_out => {
                 (describe_failure(&result), NO_EXIT_CODE, timeout_output(timeout, &result.output))
             }
@@ -92,7 +94,8 @@ impl Engine {
             }
         };
 
-        let result = CheckResult { started_at, finished_at: now_nanos(), code, output };
+        let result =
+            CheckResult { started_at, finished_at: now_nanos(), code, output, is_not_executable };
         CheckOutcome { failure, result }
     }
 }

@@ -48,6 +48,8 @@ impl Engine {
             });
         };
 
+        state.plan().check_joinable().map_err(EngineError::invalid_spec(name))?;
+
         match (&state.plan().ipc, &state.plan().shm) {
             (Sharing::Host, _) => Ok((Sharing::Host, ShmSource::Tmpfs)),
             (_, shm @ ShmSource::Bind(_)) => {

@@ -1,5 +1,7 @@
 //! Merges a container spec with its image config according to Docker's rules: command, environment,
 //! health check and limits.
+//!
+//! In Docker: <https://github.com/moby/moby/blob/v28.5.2/daemon/commit.go>.
 
 use std::collections::HashMap;
 use std::path::PathBuf;

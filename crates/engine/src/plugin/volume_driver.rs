@@ -1,5 +1,7 @@
 //! The `VolumeDriver` methods of the plugin protocol. Methods that change state have Docker's
 //! timeouts; queries have shorter ones, because a user is waiting for them.
+//!
+//! In Docker: <https://github.com/moby/moby/blob/v28.5.2/volume/drivers/proxy.go>.
 
 use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};

@@ -3,9 +3,11 @@
 //!
 //! The options `type`, `o` and `device` match Docker's local driver and take the same values as
 //! mount(8).
+//!
+//! In Docker: <https://github.com/moby/moby/blob/v28.5.2/volume/local/local_unix.go>.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File, OpenOptions};
+use std::fs::{File, OpenOptions};
 use std::io;
 use std::net::{IpAddr, ToSocketAddrs};
 use std::os::fd::AsRawFd;
@@ -173,15 +175,7 @@ pub fn unmount(target: &Path) -> io::Result<()> {
 
 /// Returns whether `target` is a mount point. Avoids stat(2), which can block on a network server.
 pub fn is_mounted(target: &Path) -> io::Result<bool> {
-    let mountinfo = fs::read_to_string("/proc/self/mountinfo")?;
-    let mount_points = mountinfo.lines().filter_map(|line| line.split(' ').nth(4));
-    Ok(mount_points.map(unescape).any(|point| Path::new(&point) == target))
-}
-
-/// Decodes the octal escapes in a mountinfo path, such as `\040` for a space.
-fn unescape(point: &str) -> String {
-    let codes = [("\\040", " "), ("\\011", "\t"), ("\\012", "\n"), ("\\134", "\\")];
-    codes.iter().fold(point.to_owned(), |text, (code, ch)| text.replace(code, ch))
+    Ok(swarm_disk::mounts::list()?.iter().any(|mount| mount.path == target))
 }
 
 fn open_dir(path: &Path) -> io::Result<File> {

@@ -165,6 +165,7 @@ impl VolumeStore {
             created_at: 0,
             anonymous: false,
             copy: None,
+            empty_maps: super::EmptyMaps::default(),
             mountpoint: self.root.join(name).join(VOLUME_DATA_DIR),
         }
     }

@@ -85,6 +85,7 @@ pub fn new(dir: &Path, name: &str) -> Volume {
         // container.
         anonymous: false,
         copy: None,
+        empty_maps: super::EmptyMaps::default(),
         mountpoint: dir.join(VOLUME_DATA_DIR),
     }
 }

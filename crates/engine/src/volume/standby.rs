@@ -1,5 +1,6 @@
-//! Standby copies. A standby copy is a sealed staged copy that is never written to. A pass updates a
-//! second staged copy, the *spare*, and one atomic exchange then makes that the standby copy.
+//! Standby copies. A standby copy is a sealed staged copy that is never written to. A refresh
+//! updates a second staged copy, the *spare*, and one atomic exchange then makes that the standby
+//! copy.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -14,21 +15,21 @@ use super::{CopyId, VOLUME_DATA_DIR, Volume, VolumeStore, record};
 use crate::EngineError;
 
 const STANDBY_FILE: &str = "standby.json";
-/// Content of the seal. It is not the ID of a pass, so a spare that is still sealed after a crash is
-/// never taken for the result of one.
+/// Content of the seal. It is not the ID of a refresh, so a spare that is still sealed after a
+/// crash is never taken for the result of one.
 pub(super) const STANDBY_SEAL: &str = "standby";
 
 /// Description of the data of a standby copy. It is exchanged together with the data.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StandbyRecord {
-    /// Start of the pass by the managers' clock, in nanoseconds since the Unix epoch.
+    /// Start of the refresh by the managers' clock, in nanoseconds since the Unix epoch.
     pub captured_at: i64,
     pub checksum: String,
 }
 
 impl VolumeStore {
     /// Makes the data of `spare`, which must be synced, the standby copy `id`. The previous data of
-    /// that copy becomes the spare. `guard` keeps the next pass away from both, and is released
+    /// that copy becomes the spare. `guard` keeps the next refresh away from both, and is released
     /// afterwards even if the caller is canceled.
     pub async fn commit_standby(
         &self,
@@ -79,14 +80,14 @@ fn seal_spare(dir: &Path, volume: &Volume, standby: &StandbyRecord) -> io::Resul
 }
 
 fn exchange(spare: &Path, standby: &Path) -> io::Result<()> {
-    // Two renames would leave no standby copy after a crash between them. Only the first pass has
-    // nothing to exchange with.
+    // Two renames would leave no standby copy after a crash between them. Only the first refresh
+    // has nothing to exchange with.
     match renameat_with(CWD, spare, CWD, standby, RenameFlags::EXCHANGE).map_err(io::Error::from) {
         Err(error) if error.kind() == ErrorKind::NotFound => return rename(spare, standby),
         result => result?,
     }
 
-    // The exchange must be durable before the next pass writes to the previous copy.
+    // The exchange must be durable before the next refresh writes to the previous copy.
     sync_dir(&spare.join(".."))?;
     // The previous copy is about to be overwritten, so it must no longer count as complete.
     match fs::remove_file(spare.join(SEAL_FILE)) {

@@ -140,8 +140,12 @@ impl Containers {
             settings.endpoints.iter().position(|endpoint| endpoint.matches_network(&network))
         else {
             let network = self.network_name(&network);
-            let message =
-                format!("container {} is not connected to network {network}", container.id);
+            // Docker has two sentences. Terraform ignores the one for a container that is not running.
+            let article = if container.phase == Phase::Running { "" } else { "the " };
+            let message = format!(
+                "container {} is not connected to {article}network {network}",
+                container.id
+            );
             return Err(ContainersError::InvalidState(message));
         };
 

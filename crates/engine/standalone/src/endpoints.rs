@@ -215,6 +215,7 @@ impl Containers {
             extra,
             interface,
             lan,
+            dynamic: false,
         })
     }
 }

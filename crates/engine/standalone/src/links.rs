@@ -1,6 +1,8 @@
 //! Legacy container links. On the default network, links are implemented as hosts file entries and
 //! environment variables. On other networks, they are DNS records visible only to the linking
 //! container.
+//!
+//! In Docker: <https://github.com/moby/moby/blob/v28.5.2/daemon/links/links.go>.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};

@@ -1,4 +1,6 @@
 //! Restart policies and restart backoff for standalone containers.
+//!
+//! In Docker: <https://github.com/moby/moby/blob/v28.5.2/restartmanager/restartmanager.go>.
 
 use std::time::Duration;
 

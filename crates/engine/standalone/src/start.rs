@@ -186,10 +186,14 @@ impl Containers {
         settings: &ContainerSettings,
     ) -> Result<Sharing> {
         let Some(other) = &settings.pid else { return Ok(container.spec().pid.clone()) };
-        let path = self.namespace_path(other, "pid").map_err(|error| {
-            let message = format!("failed to join PID namespace: {error}");
+        let failed = |reason: String| {
+            let message = format!("failed to join PID namespace: {reason}");
             swarm_engine::EngineError::Shim { container: container.name.clone(), message }
-        })?;
+        };
+
+        let path = self.namespace_path(other, "pid").map_err(|error| failed(error.to_string()))?;
+        let joined = self.inner.engine.inspect(other)?;
+        joined.plan().check_joinable().map_err(|error| failed(error.to_string()))?;
         Ok(Sharing::Other(path))
     }
 

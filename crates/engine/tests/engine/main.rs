@@ -22,6 +22,7 @@ mod mounts;
 mod node;
 mod power_loss;
 mod restore;
+mod runtimes;
 mod standalone;
 mod start_cost;
 mod storage;

@@ -54,7 +54,7 @@ pub async fn node() -> TestNode {
         root: dir.path().join("root"),
         run_dir: dir.path().join("run"),
         shim_path: shim_path(),
-        runtime: Default::default(),
+        runtime: crate::runtimes::runtime_config(),
         cgroup_parent: format!("swarm-engine-test-{}-{number}", std::process::id()),
         registries: RegistryAccess::default(),
         plugin_dirs: vec![dir.path().join("plugins")],
@@ -171,7 +171,7 @@ impl Drop for TestNode {
 /// Returns a spec that runs a shell script.
 pub fn sh(script: &str) -> ContainerSpec {
     let cmd = ["sh", "-c", script].map(str::to_owned).to_vec();
-    ContainerSpec { cmd, ..ContainerSpec::default() }
+    ContainerSpec { cmd, runtime: crate::runtimes::selected(), ..ContainerSpec::default() }
 }
 
 /// Returns the shim in `$SWARM_BIN_DIR`, or in the target directory of this test.

@@ -142,7 +142,7 @@ fn daemon_config(dir: &std::path::Path) -> EngineConfig {
         root: dir.join("root"),
         run_dir: dir.join("run"),
         shim_path: shim_path(),
-        runtime: Default::default(),
+        runtime: crate::runtimes::runtime_config(),
         cgroup_parent: std::fs::read_to_string(dir.join("cgroup")).unwrap(),
         registries: RegistryAccess::default(),
         plugin_dirs: Vec::new(),

@@ -126,7 +126,10 @@ async fn bind_mount_honors_read_only_and_requires_source() {
     let missing = dir.path().join("missing");
     let spec = ContainerSpec { mounts: vec![bind(&missing)], ..sh("true") };
     let error = node.engine.create_with_rootfs(spec, node.rootfs()).await.unwrap_err();
-    let expected = format!("bind source path does not exist: {}", missing.display());
+    let expected = format!(
+        "invalid mount config for type \"bind\": bind source path does not exist: {}",
+        missing.display()
+    );
     assert_eq!(error.to_string(), expected);
     node.remove_all_containers().await;
 }

@@ -3,6 +3,9 @@
 //!
 //! Handlers and the schedule only start operations. The orchestrator advances them, and the node
 //! with the volume moves the data.
+//!
+//! Other parts: `swarm-orchestrator` (`volume`) advances the operations, `swarm-agent` (`volumes`)
+//! and `swarm-volume` run them, and `swarm-control` validates the backup policy of a service.
 #![forbid(unsafe_code)]
 
 mod feature;

@@ -84,7 +84,7 @@ impl Check<View> for VolumeBackups {
 
             if let Some(cause) = health::shrunk_backup(volume) {
                 let remedy = format!(
-                    "check the data; if it is complete, run 'swarmctl volume backup \
+                    "check the data; if it is complete, run 'swarmctl volume backup create \
                      --accept-shrink {}'",
                     volume.name()
                 );

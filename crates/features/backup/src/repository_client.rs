@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use swarm_agent::volumes::repository::{to_backup, to_job_repository};
 use swarm_api::{Backup, BackupConsistency, BackupRepository};
 use swarm_spec::backup::InvalidUrl;
-use swarm_volume::job::{Job, JobError, Passes, Repository, Retention, Snapshot};
+use swarm_volume::job::{Job, JobError, Repository, Retention, Rounds, Snapshot};
 use swarm_volume::worker::Worker;
 
 use crate::{AccessError, RepositoryClient, volume_names};
@@ -70,7 +70,7 @@ impl ProcessClient {
             source,
             hostname,
             consistency,
-            passes: Passes::One,
+            rounds: Rounds::One,
             accept_shrink: true,
         };
         let mut snapshots = self.run(repository, job).await?;

@@ -3,10 +3,10 @@
 use swarm_access::error::ApiError;
 use swarm_api::gitops::url::Scheme;
 use swarm_control::stack::follow::{advance, check_attempt, find, is_controller};
-use swarm_control::stack::revision;
 use swarm_control::stack::sync_status::Transition;
+use swarm_control::stack::{revision, variables};
 use swarm_control::{ControlContext, operator, policy};
-use swarm_raft_store::Transaction;
+use swarm_raft_store::{Transaction, View};
 use swarm_rpc::prelude::*;
 
 use crate::authorize;
@@ -33,9 +33,14 @@ pub async fn follow(
     let mut spec = request.spec.unwrap_or_default();
     let transport = spec.validate().map_err(|error| ApiError::Invalid(error.to_string()))?;
     spec.interval = Some(time::to_proto(spec.poll_interval()));
+    let variable_changes = request.variables.unwrap_or_default();
 
     let mut response = change(context, name, |tx| {
         authorize::check_spec(context.client.as_ref(), tx.view(), name, &spec)?;
+        if is_admin {
+            check_replaces_variables(tx.view(), name, &variable_changes)?;
+        }
+
         let stored = tx.view().by_name::<Stack>(name).cloned();
         let is_new = stored.is_none();
         let mut stack = stored.unwrap_or_else(|| revision::new_stack(context.nth_new_id(0), name));
@@ -57,6 +62,7 @@ pub async fn follow(
         } else {
             tx.update(stack)?;
         }
+        variables::store(context, tx, name, &variable_changes)?;
 
         if is_admin {
             policy::change::allow_repository(tx, name, &request.allow)?;
@@ -78,6 +84,26 @@ pub async fn follow(
     }
     response.warnings.extend(unsigned_builds_warning(context));
     Ok(response)
+}
+
+/// Rejects an admin's request that keeps a value of an operator, which could change what is built
+/// and signed, or the source of a bind mount once the stack has host access.
+fn check_replaces_variables(
+    view: &View,
+    name: &str,
+    changes: &VariableChanges,
+) -> Result<(), ApiError> {
+    let mut kept = variables::untrusted_names(view, name);
+    kept.retain(|key| !changes.set.contains_key(key) && !changes.remove.contains(key));
+    if kept.is_empty() {
+        return Ok(());
+    }
+
+    Err(ApiError::Conflict(format!(
+        "operators may have set the variables {} of stack {name}: set each one again with --env, or \
+         remove it with 'swarmctl stack variables --env-rm'",
+        kept.join(", ")
+    )))
 }
 
 /// Warns an operator if the cluster signs builds automatically, which excludes this stack's builds.

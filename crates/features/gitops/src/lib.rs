@@ -9,6 +9,8 @@
 //! (any manager)                 one job       resolve, plan,
 //!                               per stack     load, build
 //! ```
+//!
+//! Other parts: `swarm-control` (`stack`) applies the stack and detects drift.
 #![forbid(unsafe_code)]
 
 mod authorize;

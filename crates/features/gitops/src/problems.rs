@@ -56,12 +56,7 @@ impl Check<View> for FollowedStacks {
                 report.add(&FOLLOW_SUSPENDED, Object::of(stack), cause, "resume it when ready");
             } else if has_drifted(view, stack) {
                 let cause = "differs from its applied commit";
-                report.add(
-                    &STACK_DRIFTED,
-                    Object::of(stack),
-                    cause,
-                    "commit or revert the changes",
-                );
+                report.add(&STACK_DRIFTED, Object::of(stack), cause, "commit or undo the changes");
             }
         }
     }

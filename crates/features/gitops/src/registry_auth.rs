@@ -60,6 +60,10 @@ impl Frontend for RegistryLogins {
     fn registry_auth<'a>(&'a self, image: &'a str) -> BoxFuture<'a, Option<RegistryAuth>> {
         Box::pin(async move { self.for_image(image) })
     }
+
+    fn build_auths(&self) -> Vec<RegistryAuth> {
+        self.0.clone()
+    }
 }
 
 #[cfg(test)]
@@ -79,6 +83,7 @@ mod tests {
         assert_eq!(logins.for_image("r.example/web:1").unwrap().password, "b");
         assert!(logins.for_image("r.example.net/web").is_none());
         assert!(logins.for_image("web").is_none());
+        assert_eq!(logins.build_auths()[0].registry, "r.example");
     }
 
     #[test]

@@ -250,7 +250,7 @@ impl Run<'_> {
             stack: name.clone(),
             files: spec.paths.clone(),
             profiles: spec.profiles.clone(),
-            variables: spec.env.clone(),
+            variables: self.target.variables.clone(),
         };
         let (mut stack, checkout) = source.load(repository, commit, &options).await?;
 
@@ -356,7 +356,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn failed_build_is_retried_only_if_the_disk_is_full() {
+    async fn failed_step_is_retried_only_if_the_disk_is_full() {
         for has_space in [true, false] {
             let error = ImageError::Failed("the command returned a non-zero code".to_owned());
             let error = DeployError::Build { location: "compose.yaml".to_owned(), error };

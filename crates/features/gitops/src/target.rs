@@ -1,5 +1,7 @@
 //! The stored state that one sync works with.
 
+use std::collections::BTreeMap;
+
 use swarm_api::id::Id;
 use swarm_api::object::Stored;
 use swarm_api::{
@@ -19,6 +21,7 @@ pub struct Target {
     pub follow: StackFollow,
     pub spec: FollowSpec,
     pub status: FollowStatus,
+    pub variables: BTreeMap<String, String>,
     pub credentials: Option<Secret>,
     pub registry_auth: Option<Secret>,
     pub rebuild: Option<Rebuild>,
@@ -35,6 +38,7 @@ impl Target {
             policy: policy::effective(view, stack.name())?.clone(),
             spec: follow.spec.clone()?,
             status: follow.status.clone().unwrap_or_default(),
+            variables: stack.variable_values(),
             credentials: credentials(view, &follow).cloned(),
             registry_auth: secret(view, &follow.spec.as_ref()?.registry_auth_secret).cloned(),
             rebuild: rebuild::plan(view, stack),

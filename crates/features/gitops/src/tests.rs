@@ -24,7 +24,8 @@ async fn follow_with(
     permissions: &str,
 ) -> Result<(), String> {
     let allow = permissions.split_whitespace().map(str::to_owned).collect();
-    let request = FollowStackRequest { stack: "shop".into(), spec: Some(spec), allow };
+    let request =
+        FollowStackRequest { stack: "shop".into(), spec: Some(spec), allow, variables: None };
     follow::follow(context, request).await.map(drop).map_err(|error| error.to_string())
 }
 
@@ -321,17 +322,54 @@ async fn repository_needs_a_permission_to_route_every_host() {
 }
 
 #[tokio::test]
-async fn viewer_does_not_see_follow_variables() {
-    let mut context = test_context().await;
-    let env = [("PASSWORD".to_owned(), "hunter2".to_owned())].into();
-    follow(&context, FollowSpec { env, ..repository() }).await.unwrap();
-    context.client = Some(ApiClient::default());
-    let listed = handlers::list(&context, ListStacksRequest::default()).await.unwrap();
-    let object = stored::<Stack>(&context, "shop").into_object();
-    let watched = swarm_control::redact::object(&object, context.client.as_ref());
-    for text in
-        [format!("{:?}", get(&context).await), format!("{listed:?}"), format!("{watched:?}")]
-    {
-        assert!(text.contains("PASSWORD") && !text.contains("hunter2"), "{text}");
-    }
+async fn variables_are_hidden_and_their_change_starts_a_sync() {
+    let root = test_context().await;
+    let set = |value: &str| {
+        let set = [("PASSWORD".to_owned(), value.to_owned())].into();
+        Some(VariableChanges { set, remove: Vec::new() })
+    };
+    let spec = Some(repository());
+    let request =
+        FollowStackRequest { stack: "shop".into(), spec, allow: Vec::new(), variables: set("a") };
+    follow::follow(&root, request).await.unwrap();
+    follow(&root, repository()).await.unwrap();
+    assert_eq!(get(&root).await.variables, ["PASSWORD"]);
+
+    let object = stored::<Stack>(&root, "shop").into_object();
+    let watched = swarm_control::redact::object(&object, None);
+    assert!(Stack::from_object(&watched).unwrap().variables.is_none());
+
+    // The stack's controller is an operator, so builds are no longer signed.
+    let outdated = begin(&root, "a");
+    assert!(state(&root).sign_builds);
+    let request = UpdateStackVariablesRequest { stack: "shop".into(), changes: set("b") };
+    handlers::variables::update(&outdated.0, request).await.unwrap();
+    assert!(state(&root).redeploy && !state(&root).sign_builds);
+    assert_eq!(state(&root).requests, 3);
+    assert_eq!(stored::<Stack>(&root, "shop").variable_values()["PASSWORD"], "b");
+}
+
+#[tokio::test]
+async fn admin_follows_only_after_replacing_the_variables_of_operators() {
+    let (root, operator) = root_and_operator(&["shop"]).await;
+    let follow_with_directory = async |context: &ControlContext, directory: &str| {
+        let set = [("DIR".to_owned(), directory.to_owned())].into();
+        let request = FollowStackRequest {
+            stack: "shop".into(),
+            spec: Some(repository()),
+            allow: Vec::new(),
+            variables: Some(VariableChanges { set, remove: Vec::new() }),
+        };
+        follow::follow(context, request).await.unwrap();
+    };
+
+    follow_with_directory(&operator, "/").await;
+    let error = follow(&root, repository()).await.unwrap_err();
+    assert!(error.contains("may have set the variables DIR"), "{error}");
+
+    // The admin's own value survives another call and the confirmation.
+    follow_with_directory(&root, "/srv").await;
+    follow(&root, repository()).await.unwrap();
+    allow(&root, "shop", "host-access").await;
+    assert_eq!(stored::<Stack>(&root, "shop").variable_values()["DIR"], "/srv");
 }

@@ -1,5 +1,9 @@
 //! The managers' side of the HTTP ingress: the admission and status of routes, their certificates,
 //! and the analysis of canary releases. The proxy on each node is `swarm-http-proxy`.
+//!
+//! Other parts: `swarm-spec` validates routes, `swarm-route-state` reads Traefik labels, and
+//! `swarm-dispatcher` sends routes to the proxies and collects their traffic counts.
+//! `swarm-control` starts a canary release, and `swarm-orchestrator` runs its steps.
 #![forbid(unsafe_code)]
 
 mod acme_account;

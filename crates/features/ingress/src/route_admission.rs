@@ -26,7 +26,8 @@ pub fn admit(
     locate: Locate<'_>,
 ) -> Result<(), ApiError> {
     references::check_changed_secrets(client, tx)?;
-    if tx.changes::<Service>().next().is_none() && previous_settings(tx).is_none() {
+    let claims_ports = previous_settings(tx).is_some() || starts_proxy_for_ui(tx);
+    if tx.changes::<Service>().next().is_none() && !claims_ports {
         return Ok(());
     }
 
@@ -48,7 +49,47 @@ pub fn admit(
     check_ingress_network(tx, &changed)?;
     check_conflicts(tx, &changed, locate)?;
     references::check(client, tx.view(), &changed, locate)?;
-    ports::check(tx, previous_settings(tx).is_some(), locate)
+    ports::check(tx, claims_ports, locate)
+}
+
+/// Keeps the routes of restricted stacks away from the hostname of the web UI. On port 443, such a
+/// route would get the cookies of admins, and the passwords that their browsers fill in.
+pub fn check_ui_host(tx: &Transaction) -> Result<(), ApiError> {
+    let Some(host) = ui_host(tx.view().cluster()) else { return Ok(()) };
+    let takes_host = |service: &Service| {
+        let mut patterns = effective_routes(service).iter().map(|route| route.host.as_str());
+        service.is_restricted() && patterns.any(|pattern| matches_host(pattern, host))
+    };
+
+    let is_new_host = tx.changes::<Cluster>().any(|(before, _)| ui_host(before) != Some(host));
+    let found = if is_new_host {
+        tx.view().all::<Service>().find(|service| takes_host(service))
+    } else {
+        let changes = tx.changes::<Service>().filter(|(before, _)| !before.is_some_and(takes_host));
+        changes.filter_map(|(_, after)| after).find(|service| takes_host(service))
+    };
+
+    let Some(service) = found else { return Ok(()) };
+    Err(ApiError::Conflict(format!(
+        "service {} is in a restricted stack, and has a route that matches {host}, the hostname of \
+         the web UI: change the route, or the hostname with 'swarmctl ui enable'",
+        service.name()
+    )))
+}
+
+fn ui_host(cluster: Option<&Cluster>) -> Option<&str> {
+    cluster?.ui_site().map(|(host, _)| host)
+}
+
+/// Returns whether the host of a route, such as `*.example.com`, matches `host`.
+fn matches_host(pattern: &str, host: &str) -> bool {
+    pattern.strip_prefix('*').map_or(pattern == host, |suffix| host.ends_with(suffix))
+}
+
+fn starts_proxy_for_ui(tx: &Transaction) -> bool {
+    tx.changes::<Cluster>().any(|(before, after)| {
+        after.is_some_and(Cluster::ui_needs_proxy) && !before.is_some_and(Cluster::ui_needs_proxy)
+    })
 }
 
 /// Returns the HTTP settings before the transaction, if it changes them.
@@ -89,7 +130,7 @@ fn translate_labels(tx: &mut Transaction) -> Result<(), ApiError> {
 }
 
 /// Updates which services are targets of forward authentication, and replaces the tasks that must
-/// join the ingress network, or must pass their ports to the ingress or take them back.
+/// pass their ports to the ingress or take them back.
 fn attach_services(tx: &mut Transaction) -> Result<(), ApiError> {
     let services: Vec<&Service> = tx.view().all().collect();
     for target in swarm_route_state::update_auth_targets(&services) {
@@ -99,9 +140,9 @@ fn attach_services(tx: &mut Transaction) -> Result<(), ApiError> {
     let mut replaced = Vec::new();
     for change in tx.changes::<Service>() {
         let (Some(before), Some(after)) = change else { continue };
-        if after.is_proxied() || after.ports() != before.ports() {
+        if after.ports() != before.ports() {
             let mut after = after.clone();
-            if swarm_route_state::replace_unattached_tasks(before, &mut after) {
+            if swarm_route_state::replace_tasks_for_ports(before, &mut after) {
                 replaced.push(after);
             }
         }

@@ -26,7 +26,7 @@ use swarm_spec::route::{AuthResolver, redact_route};
 const MAX_PROXY_WARNINGS: usize = 5;
 const NO_PROXY: &str = "no node matches the HTTP constraints, so no route is served";
 const LABELS_IGNORED: &str = "the cluster ignores Traefik labels: to serve their routes in place \
-    of Traefik, run 'swarmctl update --traefik-labels'";
+    of Traefik, run 'swarmctl cluster update --traefik-labels'";
 
 /// Computes the status of routes in one view.
 struct Inspector<'a> {
@@ -163,8 +163,10 @@ fn closed_port_warning(view: &View, service: &Service, status: &RouteStatus) -> 
         return None;
     }
 
+    // During an update, an old task receives the requests on the previous port of the route.
     let running = view
         .tasks_by_service(service.id())
+        .filter(|task| service.is_current_task(task))
         .filter(|task| task.should_run() && task.state() == swarm_api::TaskState::Running);
     let sockets = running.filter_map(Task::listening).find(|sockets| sockets.rejects(Tcp(port)))?;
     let actual = sockets.describe();
@@ -227,7 +229,10 @@ pub async fn list(
         for mut status in inspector.statuses(service, now, request.include_endpoints) {
             let name = status.route.as_ref().map(HttpRoute::name).unwrap_or_default();
             let mut own = route_warnings(service, &status);
-            own.extend(closed_port_warning(&view, service, &status));
+            if let Some(warning) = closed_port_warning(&view, service, &status) {
+                status.set_state(RouteState::PortClosed);
+                own.push(warning);
+            }
             response.warnings.extend(own.iter().map(|warning| format!("route {name}: {warning}")));
             status.warnings =
                 [own.as_slice(), label_warnings(service), of_proxies.as_slice()].concat();

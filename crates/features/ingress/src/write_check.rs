@@ -22,6 +22,7 @@ impl WriteCheck for IngressRules {
 
     fn validate(&self, context: &ControlContext, tx: &Transaction) -> Result<(), ApiError> {
         canary::admission::check(tx)?;
+        route_admission::check_ui_host(tx)?;
         certificate::check_writes(tx, context.clock.now())
     }
 

@@ -206,7 +206,7 @@ pub(crate) async fn wait_until_ready(
 }
 
 fn has_placeholders(service: &Service) -> bool {
-    let container = service.spec.as_ref().and_then(ServiceSpec::container);
+    let container = service.container();
     container.is_some_and(|container| container.labels.contains_key(placeholder::TARGET_LABEL))
 }
 

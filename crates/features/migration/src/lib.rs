@@ -9,6 +9,8 @@
 //! - `provision`, `volumes`, `volume_owner`, `ports` and `links`: what the steps move and connect.
 //!
 //! On every node, [`node`] reaches Docker, copies images and volumes, and joins the placeholders.
+//!
+//! Other parts: `swarm-docker-source` reads and assesses the Docker Swarm.
 #![forbid(unsafe_code)]
 
 mod cluster;

@@ -107,7 +107,7 @@ fn can_reuse(stored: &Volume, volume: &MigratedVolume) -> bool {
         && stored.condition() != VolumeCondition::Missing
 }
 
-/// Returns a volume that takes over the node's unmanaged one, as after `volume promote`. If that has
+/// Returns a volume that takes over the node's unmanaged one, as after `volume copy promote`. If that has
 /// disappeared, the node reports an error instead of creating an empty volume.
 fn adopting_volume(id: String, migration_id: &str, volume: &MigratedVolume, node: &Node) -> Volume {
     let labels = labels_in_cluster(migration_id, volume);

@@ -45,7 +45,8 @@ fn check_volumes(view: &View, migration: &StackMigration) -> StepResult {
         let name = &volume.name;
         if migration.has_served && !volume.is_per_node && view.by_name::<Volume>(name).is_none() {
             return Err(Incomplete::Rejected(format!(
-                "volume {name} was removed here: get it back with 'swarmctl volume promote', or run \
+                "volume {name} was removed here: get it back with 'swarmctl volume copy promote', \
+                 or run \
                  'swarmctl migrate finish --abandon {}'",
                 migration.name()
             )));

@@ -1,6 +1,8 @@
 //! Notifications. The leader derives events from the list of problems, queues the new ones in each
 //! target and delivers them in order. Queues are replicated, so delivery is at least once across
 //! leader changes. See `docs/design/observability.md`.
+//!
+//! Other parts: `swarm-problem` defines the problems that become events.
 #![forbid(unsafe_code)]
 
 mod delivery;

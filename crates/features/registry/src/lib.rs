@@ -3,6 +3,9 @@
 //! has. Every node runs the [`storage_service`].
 //!
 //! Services are written through the core's write path, so the checks of other features apply.
+//!
+//! Other parts: `swarm-control` handles the automatic updates of a service when its spec is
+//! written, and `swarm-api` (`auto_update`) has their settings.
 #![forbid(unsafe_code)]
 
 mod auto_update;

@@ -126,7 +126,7 @@ impl Admission {
     /// Returns the violations of a service according to the latest scans, which may be newer than
     /// its stored evidence.
     pub fn current_violations(&self, policy: &Evaluator<'_>, service: &Service) -> Vec<Violation> {
-        let Some(container) = service.spec.as_ref().and_then(|spec| spec.container()) else {
+        let Some(container) = service.container() else {
             return Vec::new();
         };
         container

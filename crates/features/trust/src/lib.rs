@@ -1,6 +1,8 @@
 //! Image trust. Managers hold the signing keys and the trust policy, enforce it for services
 //! (`admission`), and scan the images in use for vulnerabilities. Every node signs and verifies
 //! images (`signing`), and enforces the policy for its other uses of images ([`node_admission`]).
+//!
+//! Other parts: `swarm-signature` has the signature formats, and `swarm-scan` runs the scanners.
 #![forbid(unsafe_code)]
 
 mod admission;

@@ -194,7 +194,10 @@ async fn start(
     let write = context.write_idempotent(|tx| {
         let mut cluster = stored_cluster(tx.view())?.clone();
         plan::check_idle(&cluster)?;
-        cluster.upgrade = Some(upgrade.clone());
+
+        // The leases from the previous upgrade may not have expired.
+        let restart_deadline = cluster.upgrade.as_ref().and_then(|old| old.restart_deadline);
+        cluster.upgrade = Some(ClusterUpgrade { restart_deadline, ..upgrade.clone() });
         Ok(tx.update(cluster)?)
     });
     write.await?;
@@ -251,6 +254,7 @@ async fn finalize(
             upgrade.error.clear();
         } else if upgrade.from_version.parse::<MinorVersion>() != Ok(target) || upgrade.is_rollback
         {
+            plan::check_removable(upgrade)?;
             cluster.upgrade = None;
         }
         tx.update(cluster)?;

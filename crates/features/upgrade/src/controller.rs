@@ -11,8 +11,9 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 use swarm_access::error::call_peer;
 use swarm_api::id::{Id, random_id};
+use swarm_api::restart_deadline::RESTART_TIMEOUT;
 use swarm_api::time::UnixTime;
-use swarm_api::{Cluster, ClusterUpgrade, Node, NodeInstall, Task, UpgradeState};
+use swarm_api::{Cluster, ClusterUpgrade, Node, NodeInstall, Task, UpgradeState, Volume};
 use swarm_control::ControlContext;
 use swarm_controller::changes::affects;
 use swarm_controller::{Controller, JobError, Jobs, Next};
@@ -29,6 +30,13 @@ use crate::{health, remote};
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Time after which a node counts as lost. It exceeds the deadlines of the node's installer.
 const INSTALL_TIMEOUT: Duration = Duration::from_secs(20 * 60);
+/// Time in which every node with a singleton renews its lease. Its heartbeats are at most five
+/// seconds apart.
+const LEASE_RENEWAL_TIME: Duration = Duration::from_secs(6);
+/// Time after the end of an upgrade by which its extended leases have expired, with a margin.
+const LEASE_EXPIRY_TIME: Duration = RESTART_TIMEOUT.saturating_add(Duration::from_secs(2));
+/// Interval between the checks for that expiry.
+const EXPIRY_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The state of an install after one poll.
 enum Progress {
@@ -59,11 +67,18 @@ impl Controller for Rollout {
     }
 
     fn inputs(&self, view: &View) -> Jobs<ClusterUpgrade> {
-        let running = stored_upgrade(view).filter(|u| u.state() == UpgradeState::Running);
-        Jobs::with_input(running.cloned())
+        let unfinished = stored_upgrade(view).filter(|upgrade| {
+            upgrade.state() == UpgradeState::Running || upgrade.restart_deadline.is_some()
+        });
+        Jobs::with_input(unfinished.cloned())
     }
 
     async fn run(&self, _: &str, upgrade: ClusterUpgrade) -> Result<Next, JobError> {
+        if upgrade.state() != UpgradeState::Running {
+            self.remove_expired_deadline(&upgrade).await?;
+            return Ok(Next::after(EXPIRY_POLL_INTERVAL));
+        }
+
         // A leader that was cut off must neither start nor accept an install.
         self.context.managers.read_barrier().await?;
         let view = self.context.store.view();
@@ -75,10 +90,12 @@ impl Controller for Rollout {
         let stalled_for = self.time_since_change(&upgrade);
         let updated = if upgrade.installs.is_empty() {
             let skipped = self.skipped.lock().clone();
-            let has_autolock = view.cluster().is_some_and(plan::has_autolock);
             let failed_over = plan::failed_over_volumes(view.all(), &upgrade);
-            let circumstances = Circumstances { stalled_for, skipped, has_autolock, failed_over };
+            let circumstances = Circumstances { stalled_for, skipped, failed_over };
             self.take_step(&upgrade, plan::next_step(&upgrade, &members, &circumstances)).await?
+        } else if stalled_for < LEASE_RENEWAL_TIME && has_singletons(&view) {
+            // No daemon may stop before the leases have been extended to the restart deadline.
+            upgrade.clone()
         } else {
             self.poll_batch(&view, &upgrade, &members, stalled_for).await
         };
@@ -88,6 +105,15 @@ impl Controller for Rollout {
         }
         Ok(Next::after(POLL_INTERVAL))
     }
+}
+
+fn has_singletons(view: &View) -> bool {
+    view.all::<Task>().any(|task| task.spec.as_ref().is_some_and(|spec| spec.singleton))
+}
+
+fn has_volume_on_down_node(view: &View) -> bool {
+    let mut owners = view.all::<Volume>().filter_map(|v| view.get::<Node>(Id::new(&v.node_id)));
+    owners.any(Node::is_down)
 }
 
 impl Rollout {
@@ -108,6 +134,20 @@ impl Rollout {
         last_change.1.elapsed()
     }
 
+    /// Removes the restart deadline of an upgrade that has ended, once the monotonic clock shows
+    /// that its leases have expired. A new leader then waits only for a regular lease.
+    async fn remove_expired_deadline(&self, upgrade: &ClusterUpgrade) -> Result<(), StoreError> {
+        // A failover needs the deadline to estimate for how long an isolated node has kept writing.
+        if self.time_since_change(upgrade) < LEASE_EXPIRY_TIME
+            || has_volume_on_down_node(&self.context.store.view())
+        {
+            return Ok(());
+        }
+
+        let updated = ClusterUpgrade { restart_deadline: None, ..upgrade.clone() };
+        self.save(upgrade, &updated).await
+    }
+
     /// Carries out `step`, and returns the upgrade to store.
     async fn take_step(
         &self,
@@ -125,6 +165,10 @@ impl Rollout {
                 upgrade.error = error;
             }
             Step::Install(node_ids) => {
+                let previous = upgrade.restart_deadline.map_or(UnixTime::EPOCH, UnixTime::from);
+                let deadline = previous.max(self.context.clock.now() + RESTART_TIMEOUT);
+                upgrade.restart_deadline = Some(deadline.into());
+
                 for node_id in node_ids {
                     upgrade.installs.push(NodeInstall {
                         node_id,
@@ -233,17 +277,17 @@ impl Rollout {
             InstallPhase::Installed if subject.member.runs(&subject.install.version) => {
                 Progress::Finished(Ok(()))
             }
-            InstallPhase::Reverted => {
+            InstallPhase::RolledBack => {
                 let running = remote::sanitized(&response.running_version);
                 Progress::Finished(Err(format!("{error}; the node has returned to {running}")))
             }
-            InstallPhase::RevertFailed => {
+            InstallPhase::RollbackFailed => {
                 Progress::Finished(Err(format!("{error}; reinstall swarmd on the node manually")))
             }
             InstallPhase::Verifying => {
                 Progress::Pending(self.verify(channel, &subject, &response).await)
             }
-            InstallPhase::Installing | InstallPhase::Installed | InstallPhase::Reverting => {
+            InstallPhase::Installing | InstallPhase::Installed | InstallPhase::RollingBack => {
                 Progress::Pending("the installation did not finish".into())
             }
         }

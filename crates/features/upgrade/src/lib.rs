@@ -9,6 +9,9 @@
 //! - `controller`: carries out the plan, with the calls in `remote`.
 //!
 //! On every node, [`node`] verifies, stores and installs packages.
+//!
+//! Other parts: `swarm-release` verifies the manifest of a release, and `swarm-orchestrator`
+//! (`volume`) delays failovers while a node is upgraded.
 #![forbid(unsafe_code)]
 
 mod control;

@@ -8,6 +8,7 @@
 //! - `installation`: the package formats. `daemon`: restarts, with or without systemd.
 //! - `command`: runs the programs that those two need.
 //! - `self_test`: checks of the new version's helper processes.
+//! - `unlock_key`: lets the new daemon of a manager with autolock unlock itself.
 //!
 //! Only `service` and `self_test` are asynchronous.
 
@@ -20,7 +21,9 @@ mod installer;
 mod self_test;
 mod service;
 mod store;
+mod unlock_key;
 
 pub use error::NodeError;
 pub use installer::run_installer;
 pub use service::server;
+pub use unlock_key::{UnlockKeyHandover, inherited_unlock_key};

@@ -90,11 +90,6 @@ pub(crate) fn members(view: &View, managers: &BTreeMap<IdBuf<Node>, ManagerStatu
 pub(crate) enum PlanError {
     #[error("the change to {0} is still running: see 'swarmctl cluster upgrade status'")]
     Running(String),
-    #[error(
-        "autolock is enabled, so a restarted manager would stay locked: disable it during the \
-         upgrade with 'swarmctl update --autolock=false'"
-    )]
-    Autolock,
     #[error("not all nodes are ready and reachable ({0}): repair or remove them first")]
     Unhealthy(String),
     #[error("all nodes already run {0}")]
@@ -110,10 +105,17 @@ pub(crate) enum PlanError {
     NoUpgrade,
     #[error("the upgrade to {0} was finalized and cannot be rolled back")]
     Finalized(String),
+    #[error("an upgrade or a rollback has just ended: try again in three minutes")]
+    LeasesExtended,
     #[error(transparent)]
     Skew(#[from] VersionError),
     #[error(transparent)]
     InvalidVersion(#[from] InvalidVersion),
+}
+
+/// Fails if the record of `upgrade` is still needed to wait for the leases that it has extended.
+pub(crate) fn check_removable(upgrade: &ClusterUpgrade) -> Result<(), PlanError> {
+    if upgrade.restart_deadline.is_some() { Err(PlanError::LeasesExtended) } else { Ok(()) }
 }
 
 /// Fails if an upgrade or a rollback is running.
@@ -133,7 +135,6 @@ pub(crate) fn check_upgrade(
     to: &Version,
 ) -> Result<Version, PlanError> {
     check_idle(cluster)?;
-    check_restartable(cluster)?;
 
     let unhealthy = members.iter().filter(|member| !member.is_healthy || member.version.is_none());
     let unhealthy: Vec<&Member> = unhealthy.collect();
@@ -165,7 +166,6 @@ pub(crate) fn rollback(cluster: &Cluster, id: String) -> Result<ClusterUpgrade, 
     if rollback.state() == UpgradeState::Finalized {
         return Err(PlanError::Finalized(rollback.to_version));
     }
-    check_restartable(cluster)?;
 
     if !rollback.is_rollback {
         std::mem::swap(&mut rollback.from_version, &mut rollback.to_version);
@@ -175,14 +175,6 @@ pub(crate) fn rollback(cluster: &Cluster, id: String) -> Result<ClusterUpgrade, 
     // The installs in progress are kept, so that they end before their nodes get another.
     let state = UpgradeState::Running.into();
     Ok(ClusterUpgrade { id, is_rollback: true, state, error: String::new(), ..rollback })
-}
-
-fn check_restartable(cluster: &Cluster) -> Result<(), PlanError> {
-    if has_autolock(cluster) { Err(PlanError::Autolock) } else { Ok(()) }
-}
-
-pub(crate) fn has_autolock(cluster: &Cluster) -> bool {
-    cluster.spec.as_ref().is_some_and(|spec| spec.autolock)
 }
 
 /// Groups the nodes that do not run `version` into batches, in the order of their installation.
@@ -239,7 +231,6 @@ pub(crate) struct Circumstances {
     pub stalled_for: Duration,
     /// The errors of the workers that have failed to roll back, by node ID.
     pub skipped: BTreeMap<String, String>,
-    pub has_autolock: bool,
     /// The result of [`failed_over_volumes`].
     pub failed_over: Vec<String>,
 }
@@ -271,7 +262,7 @@ pub(crate) fn next_step(
     members: &[Member],
     circumstances: &Circumstances,
 ) -> Step {
-    let Circumstances { stalled_for, skipped, has_autolock, failed_over } = circumstances;
+    let Circumstances { stalled_for, skipped, failed_over } = circumstances;
     if !upgrade.error.is_empty() {
         return Step::Fail(upgrade.error.clone());
     }
@@ -295,9 +286,6 @@ pub(crate) fn next_step(
 
     let reason = match try_next_step(upgrade, &remaining) {
         Ok(Step::Complete) if !errors.is_empty() => return Step::Fail(abbreviate(&errors, "; ")),
-        Ok(Step::Install(_)) if *has_autolock => {
-            return Step::Fail(PlanError::Autolock.to_string());
-        }
         Ok(Step::TransferLeadership(_)) if *stalled_for >= STALL_TIMEOUT => {
             "no other manager took over the leadership".to_owned()
         }

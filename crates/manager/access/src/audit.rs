@@ -181,7 +181,12 @@ fn sanitize(event: &mut AuditEvent) {
 }
 
 fn is_failure(event: &AuditEvent) -> bool {
-    ![OUTCOME_DONE, OUTCOME_UNKNOWN].contains(&event.outcome.as_str())
+    match event.outcome.as_str() {
+        OUTCOME_DONE => false,
+        // Anyone can start to sign in and disconnect, so that is as cheap as a failure.
+        OUTCOME_UNKNOWN => event.user == call::ANONYMOUS,
+        _ => true,
+    }
 }
 
 /// Returns the fields that identify duplicates: all except the timestamp and the count.

@@ -222,16 +222,7 @@ pub async fn call_peer<T>(
 /// failure.
 pub fn status_cause(status: &tonic::Status) -> String {
     match std::error::Error::source(status) {
-        Some(error) => root_cause(error),
+        Some(error) => swarm_api::cause::root_cause(error),
         None => status.message().to_owned(),
     }
-}
-
-/// Returns the message of the innermost error source.
-pub fn root_cause(error: &dyn std::error::Error) -> String {
-    let mut last = error;
-    while let Some(source) = last.source() {
-        last = source;
-    }
-    last.to_string()
 }

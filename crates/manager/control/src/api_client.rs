@@ -11,9 +11,9 @@ use swarm_raft_store::Transaction;
 use swarm_rpc::prelude::*;
 
 use crate::context::{ControlContext, stored_cluster};
-use crate::policy;
+use crate::{policy, sign_in};
 
-/// Maximum number of clients. The full list is sent to every node.
+/// Maximum number of clients, users and identity providers. The full list is sent to every node.
 const MAX_CLIENTS: usize = 256;
 /// Maximum number of stacks per operator.
 const MAX_STACKS: usize = 64;
@@ -36,7 +36,7 @@ pub async fn create(
         );
         return Err(ApiError::Invalid(message));
     }
-    check_stacks(&request)?;
+    check_stacks(request.role(), &request.stacks, &request.allow)?;
 
     let id = context.nth_new_id(0);
     // After a backward step of the clock, clients expire by the later of both times.
@@ -55,15 +55,18 @@ pub async fn create(
     Ok(response)
 }
 
-fn check_stacks(request: &CreateApiClientRequest) -> Result<(), ApiError> {
-    let role = request.role();
-    let stacks = &request.stacks;
+/// Checks that exactly the operators have stacks, and that only they have permissions.
+pub(crate) fn check_stacks(
+    role: ClientRole,
+    stacks: &[String],
+    allow: &[String],
+) -> Result<(), ApiError> {
     if role != ClientRole::Operator && !stacks.is_empty() {
         let message = format!("stacks apply only to operators, not to the role {}", role.as_str());
         return Err(ApiError::Invalid(message));
     }
 
-    if role != ClientRole::Operator && !request.allow.is_empty() {
+    if role != ClientRole::Operator && !allow.is_empty() {
         let role = role.as_str();
         let message = format!("permissions apply only to operators, not to the role {role}");
         return Err(ApiError::Invalid(message));
@@ -91,31 +94,50 @@ fn add_client(
     validity: Duration,
     now: SystemTime,
 ) -> Result<CreateApiClientResponse, ApiError> {
+    let response = issue_certificate(stored_cluster(tx.view())?, id, request, validity, now)?;
+    insert(tx, &response.client.clone().unwrap_or_default(), &request.allow, now)?;
+    Ok(response)
+}
+
+/// Stores a client with a unique name, and adds the permissions in `allow` to the policies of its
+/// stacks.
+pub(crate) fn insert(
+    tx: &mut Transaction,
+    client: &ApiClient,
+    allow: &[String],
+    now: SystemTime,
+) -> Result<(), ApiError> {
     let mut cluster = stored_cluster(tx.view())?.clone();
 
     // The name of an expired client can be reused.
     cluster.api_clients.retain(|existing| {
-        let is_replaced = existing.name == request.name && is_expired(existing, now);
+        let is_replaced = existing.name == client.name && is_expired(existing, now);
         !is_replaced
     });
-    if cluster.api_clients.iter().any(|existing| existing.name == request.name) {
-        let message = format!("client {} already exists: remove it first", request.name);
+    if let Some(existing) = cluster.api_clients.iter().find(|other| other.name == client.name) {
+        let noun = match existing.kind() {
+            ClientKind::Certificate | ClientKind::Session => "client",
+            ClientKind::User => "user",
+            ClientKind::Provider => "identity provider",
+        };
+        let message = format!("{noun} {} already exists: remove it first", client.name);
         return Err(ApiError::AlreadyExists(message));
     }
-    if cluster.api_clients.len() >= MAX_CLIENTS {
+
+    let lasting = cluster.api_clients.iter().filter(|other| other.kind() != ClientKind::Session);
+    if lasting.count() >= MAX_CLIENTS {
         return Err(ApiError::Conflict(format!(
             "the swarm has reached the limit of {MAX_CLIENTS} clients: remove unused clients"
         )));
     }
 
-    let response = issue_certificate(&cluster, id, request, validity, now)?;
-    cluster.api_clients.extend(response.client.clone());
+    cluster.api_clients.push(client.clone());
     tx.update(cluster)?;
 
-    for stack in &request.stacks {
-        policy::change::assign_operator(tx, stack, &request.allow)?;
+    for stack in &client.stacks {
+        policy::change::assign_operator(tx, stack, allow)?;
     }
-    Ok(response)
+    Ok(())
 }
 
 /// Issues a new certificate for the existing client `id`, and replaces its record.
@@ -148,44 +170,55 @@ fn issue_certificate(
     validity: Duration,
     now: SystemTime,
 ) -> Result<CreateApiClientResponse, ApiError> {
-    let root = cluster.root_ca.as_ref().ok_or_else(ApiError::initializing)?;
-    let name = &request.name;
-    let role = request.role();
-    let certificate_pem =
-        Signer::new(cluster)?.sign_for_client(&request.csr_der, name, role, validity, now)?;
-    let digest =
-        pem_digest(&certificate_pem).map_err(|error| ApiError::Internal(error.to_string()))?;
-
-    let client = ApiClient {
+    let mut client = ApiClient {
         id: id.to_owned(),
-        name: name.clone(),
-        role: role.into(),
+        name: request.name.clone(),
+        role: request.role().into(),
         created_at: Some(timestamp(now)),
         expires_at: Some(timestamp(now + validity)),
-        expired: false,
-        digest,
-        root_ca_digest: issuing_digest(root),
         stacks: request.stacks.clone(),
-        // These are derived from the policies when the client is stored.
-        images: Vec::new(),
-        host_stacks: Vec::new(),
+        ..ApiClient::default()
     };
+    certify(cluster, &mut client, &request.csr_der, validity, now)
+}
+
+/// Signs a certificate request for `client`, and makes that certificate its only credential.
+pub(crate) fn certify(
+    cluster: &Cluster,
+    client: &mut ApiClient,
+    csr_der: &[u8],
+    validity: Duration,
+    now: SystemTime,
+) -> Result<CreateApiClientResponse, ApiError> {
+    let root = cluster.root_ca.as_ref().ok_or_else(ApiError::initializing)?;
+    let certificate_pem = Signer::new(cluster)?.sign_for_client(
+        csr_der,
+        &client.name,
+        client.role(),
+        validity,
+        now,
+    )?;
+    client.digest =
+        pem_digest(&certificate_pem).map_err(|error| ApiError::Internal(error.to_string()))?;
+    client.root_ca_digest = issuing_digest(root);
 
     let root_ca_pem = trusted_roots(root);
     Ok(CreateApiClientResponse {
-        client: Some(client),
+        client: Some(client.clone()),
         certificate_pem,
         root_ca_pem,
         notes: Vec::new(),
     })
 }
 
-fn is_expired(client: &ApiClient, now: SystemTime) -> bool {
+/// Returns whether the client has expired at `now`, or was marked as expired earlier.
+pub(crate) fn is_expired(client: &ApiClient, now: SystemTime) -> bool {
     client.expired
         || client.expires_at.as_ref().is_some_and(|end| UnixTime::from(end) <= UnixTime::from(now))
 }
 
-/// Removes the client with the given ID or name, which revokes its certificate.
+/// Removes the client, user or identity provider with the given ID or name, which revokes its
+/// certificate and ends its sessions. The sessions of one person share a name.
 pub async fn remove(
     context: &ControlContext,
     request: RemoveApiClientRequest,
@@ -193,15 +226,15 @@ pub async fn remove(
     context
         .write_idempotent(|tx| {
             let mut cluster = stored_cluster(tx.view())?.clone();
-            let index = cluster
+            let count = cluster.api_clients.len();
+            cluster
                 .api_clients
-                .iter()
-                .position(|client| client.id == request.client || client.name == request.client)
-                .ok_or_else(|| {
-                    ApiError::NotFound(format!("client {} not found", request.client))
-                })?;
+                .retain(|client| client.id != request.client && client.name != request.client);
+            if cluster.api_clients.len() == count {
+                return Err(ApiError::NotFound(format!("client {} not found", request.client)));
+            }
 
-            cluster.api_clients.remove(index);
+            sign_in::remove_orphans(&mut cluster);
             Ok(tx.update(cluster)?)
         })
         .await?;

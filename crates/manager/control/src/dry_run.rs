@@ -1,5 +1,5 @@
 //! Placement explanations and dry runs. A dry run applies a change to a copy of the cluster state
-//! and runs the `reconcile` passes on that copy, leaving the cluster unmodified.
+//! and runs the orchestrator's passes on that copy, leaving the cluster unmodified.
 
 use std::collections::{BTreeMap, BTreeSet};
 

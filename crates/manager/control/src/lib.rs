@@ -1,9 +1,9 @@
 //! The control API, with one module per object kind and one function per operation.
 //!
 //! Handlers apply defaults, validate the request, resolve names to IDs and check for conflicts
-//! inside the write transaction, so reconcilers can assume that stored specs are valid. Reads are
-//! linearizable. Mutating requests are idempotent per request ID. Handlers do not modify tasks; the
-//! `reconcile` passes apply the new specs.
+//! inside the write transaction, so the orchestrator can assume that stored specs are valid. Reads
+//! are linearizable. Mutating requests are idempotent per request ID. Handlers do not modify tasks;
+//! the orchestrator's passes apply the new specs.
 //!
 //! Features serve their RPCs with the same [`ControlContext`], and take part in every transaction
 //! through the traits in [`mod@write`]. This crate calls no feature directly.
@@ -46,6 +46,7 @@ mod rpc;
 pub mod secret;
 pub mod secret_config;
 pub mod service;
+pub mod sign_in;
 mod sops;
 pub mod stack;
 mod status;

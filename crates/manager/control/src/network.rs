@@ -215,7 +215,7 @@ fn check_not_in_use(view: &View, network: &Network) -> Result<(), ApiError> {
         in_use::service_names(view.services_using_network(network.id()), view, uses_network);
     if !service_names.is_empty() {
         return Err(ApiError::Conflict(format!(
-            "network {} is in use by the following service(s): {}",
+            "network {} is in use by service {}",
             network.name(),
             service_names.join(", ")
         )));

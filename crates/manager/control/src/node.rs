@@ -349,7 +349,7 @@ fn check_not_awaited(view: &View, node: &Node) -> Result<(), ApiError> {
     )))
 }
 
-/// Marks as many of the node's tasks orphaned as fit in this commit. A reconciler handles the
+/// Marks as many of the node's tasks orphaned as fit in this commit. The orchestrator handles the
 /// remainder.
 fn orphan_tasks(
     tx: &mut Transaction,

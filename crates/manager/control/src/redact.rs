@@ -132,20 +132,6 @@ pub fn cluster(mut cluster: Cluster, client: Option<&ApiClient>) -> Cluster {
     cluster
 }
 
-/// Returns the follow state of `stack`. The values of its variables are hidden unless `client` may
-/// change the stack.
-pub fn follow(stack: &Stack, client: Option<&ApiClient>) -> Option<StackFollow> {
-    let mut follow = stack.follow.clone()?;
-    if client.is_some_and(|client| !client.may_change(stack.name()))
-        && let Some(spec) = &mut follow.spec
-    {
-        for value in spec.env.values_mut() {
-            REDACTED.clone_into(value);
-        }
-    }
-    Some(follow)
-}
-
 /// Redacts an object of any kind for `client`.
 pub fn object(object: &Object, client: Option<&ApiClient>) -> Object {
     if let Some(typed) = Secret::from_object(object) {
@@ -182,7 +168,7 @@ pub fn object(object: &Object, client: Option<&ApiClient>) -> Object {
         return cluster(typed.clone(), client).into_object();
     }
     if let Some(typed) = Stack::from_object(object) {
-        return Stack { follow: follow(typed, client), ..typed.clone() }.into_object();
+        return Stack { variables: None, ..typed.clone() }.into_object();
     }
     object.clone()
 }

@@ -216,8 +216,9 @@ pub fn remove_one<T: SecretOrConfig>(
 
     let service_names = T::services_using(tx.view(), &id);
     if !service_names.is_empty() {
+        let services = if service_names.len() == 1 { "service" } else { "services" };
         return Err(ApiError::Conflict(format!(
-            "{} '{name}' is in use by the following service(s): {}",
+            "{} '{name}' is in use by the following {services}: {}",
             T::NOUN,
             service_names.join(", ")
         )));

@@ -1,4 +1,4 @@
-//! Service handlers: create, update, roll back and remove. `reconcile` manages the tasks.
+//! Service handlers: create, update, roll back and remove. The orchestrator manages the tasks.
 
 use std::collections::BTreeSet;
 
@@ -10,6 +10,7 @@ use swarm_orchestrator::{job, revision};
 use swarm_raft_store::{Transaction, View};
 use swarm_rpc::prelude::*;
 
+use self::image_access::SpecSource;
 use crate::context::{ControlContext, stored_cluster};
 use crate::operator::restricted_client;
 use crate::page::Page;
@@ -128,9 +129,11 @@ pub async fn batch_update(
 /// Builds a new service, running the validation that does not require the store.
 fn new_service(id: String, request: CreateServiceRequest) -> Result<Service, ApiError> {
     validate::registry_auth(request.registry_auth.as_ref())?;
+    validate::submitted_values(&request.submitted_values)?;
     Ok(Service {
         id,
         spec: Some(validate::service(require_spec(request.spec)?, request.allow_unrunnable)?),
+        submitted_values: request.submitted_values,
         registry_auth: request.registry_auth,
         ..Service::default()
     })
@@ -177,8 +180,7 @@ fn create_one(
     service.spec = Some(prepare_spec(context, tx.view(), stored, requested)?);
     service.author.clone_from(&context.user);
 
-    let is_rollback = false;
-    image_access::update_records(context, tx.view(), &mut service, is_rollback)?;
+    image_access::update_records(context, tx.view(), &mut service, SpecSource::Request)?;
 
     if service.is_job() && service.schedule().is_none() {
         start_job_run(&mut service, now);
@@ -245,6 +247,8 @@ fn without_history(service: &Service) -> Service {
         spec_version: service.spec_version,
         previous_spec: service.previous_spec.clone(),
         previous_spec_version: service.previous_spec_version,
+        submitted_values: service.submitted_values.clone(),
+        previous_submitted_values: service.previous_submitted_values.clone(),
         endpoint: service.endpoint.clone(),
         update_status: service.update_status.clone(),
         canary: service.canary.clone(),
@@ -307,6 +311,7 @@ impl ServiceUpdate {
             Some(validate::service(require_spec(request.spec.take())?, request.allow_unrunnable)?)
         };
         validate::registry_auth(request.registry_auth.as_ref())?;
+        validate::submitted_values(&request.submitted_values)?;
         Ok(ServiceUpdate { request, spec })
     }
 
@@ -358,10 +363,14 @@ impl ServiceUpdate {
             None => roll_back(context, tx, stored, self.request.rollback_to, now)?,
         };
 
+        if !self.request.submitted_values.is_empty() {
+            changed.submitted_values.clone_from(&self.request.submitted_values);
+        }
+
         // Updating the records removes the stored credentials if an operator switches to another
         // repository, so the new credentials are set afterwards.
-        let is_rollback = self.spec.is_none();
-        image_access::update_records(context, tx.view(), &mut changed, is_rollback)?;
+        let source = if self.spec.is_none() { SpecSource::Rollback } else { SpecSource::Request };
+        image_access::update_records(context, tx.view(), &mut changed, source)?;
         if new_auth.is_some() {
             changed.registry_auth.clone_from(new_auth);
             changed.auth_repositories.clear();
@@ -400,9 +409,7 @@ fn check_service(
 
 /// Rejects host access if the cluster forbids it.
 fn check_host_access(view: &View, service: &Service) -> Result<(), ApiError> {
-    let task = service.spec.as_ref().and_then(|spec| spec.task.as_ref());
-    let container = task.and_then(|task| task.container.as_ref());
-    let requested = container.map(ContainerSpec::host_access_options).unwrap_or_default();
+    let requested = service.container().map(ContainerSpec::host_access_options).unwrap_or_default();
     let is_forbidden = stored_cluster(view)?.spec.as_ref().is_some_and(|s| s.forbid_host_access);
     if requested.is_empty() || !is_forbidden {
         return Ok(());
@@ -411,11 +418,12 @@ fn check_host_access(view: &View, service: &Service) -> Result<(), ApiError> {
     let name = service.spec_name();
     let requested = requested.join(", ");
     Err(ApiError::Invalid(format!(
-        "service {name}: {requested}: not allowed in this cluster (see 'update --allow-privileged')"
+        "service {name}: {requested}: \
+         not allowed in this cluster (see 'cluster update --allow-privileged')"
     )))
 }
 
-/// Removes a service. The reconciler then removes its tasks.
+/// Removes a service. The orchestrator then removes its tasks.
 pub async fn remove(
     context: &ControlContext,
     request: RemoveServiceRequest,
@@ -465,6 +473,7 @@ fn apply_spec(mut service: Service, spec: ServiceSpec, now: UnixTime) -> Result<
     let has_failed = service.update_state() == UpdateState::UpdatePaused && !has_canary;
     let last_working = service.previous_spec.take_if(|_| has_failed);
     let last_working_version = service.previous_spec_version;
+    let last_working_values = std::mem::take(&mut service.previous_submitted_values);
 
     // A new spec version makes the orchestrator replace the tasks. Other changes, such as scaling,
     // keep the version.
@@ -476,6 +485,7 @@ fn apply_spec(mut service: Service, spec: ServiceSpec, now: UnixTime) -> Result<
     if last_working.is_some() {
         service.previous_spec = last_working;
         service.previous_spec_version = last_working_version;
+        service.previous_submitted_values = last_working_values;
     }
     service.update_status = None;
     if let Some(before) = &old_service {
@@ -550,7 +560,7 @@ fn roll_back(
     }
 
     let target_note =
-        if revision_number > 0 { format!(" to version {revision_number}") } else { String::new() };
+        if revision_number > 0 { format!(" to revision {revision_number}") } else { String::new() };
     let message = format!("manually requested rollback{target_note}");
     service.update_status = Some(UpdateStatus {
         state: UpdateState::RollbackStarted.into(),

@@ -27,6 +27,7 @@ mod rpc;
 pub mod state;
 pub mod sync_status;
 mod update_data;
+pub mod variables;
 mod versions;
 mod writer;
 

@@ -1,4 +1,4 @@
-//! Task handlers. Clients can list tasks and connect them to networks; `reconcile` manages all
+//! Task handlers. Clients can list tasks and connect them to networks; the orchestrator manages all
 //! other task state.
 
 pub mod connect;

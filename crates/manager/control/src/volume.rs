@@ -1,5 +1,5 @@
-//! Volume handlers. They only start or cancel operations; `reconcile` advances them and commits
-//! their results. See `docs/design/volumes.md`.
+//! Volume handlers. They only start or cancel operations; the orchestrator advances them and
+//! commits their results. See `docs/design/volumes.md`.
 
 pub mod abandon;
 pub mod copies;

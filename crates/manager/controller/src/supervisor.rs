@@ -1,5 +1,6 @@
-//! Panic handling for a component that has its own loop, such as the reconciler or the dispatcher.
-//! The component is restarted with backoff, and is listed in [`Statuses`] like a controller.
+//! Panic handling for a component that has its own loop, such as the orchestrator or the
+//! dispatcher. The component is restarted with backoff, and is listed in [`Statuses`] like a
+//! controller.
 
 use std::any::Any;
 use std::panic::AssertUnwindSafe;

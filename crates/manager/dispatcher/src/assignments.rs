@@ -2,6 +2,25 @@
 //! and their dependencies, its volumes and its networks. A new stream receives the full set; later
 //! changes recompute only the affected scope. `cache` adds what many nodes share.
 
+pub(crate) mod affected;
+pub(crate) mod assignment_set;
+pub(crate) mod cache;
+pub(crate) mod certificates;
+pub(crate) mod challenges;
+pub(crate) mod drain;
+pub(crate) mod endpoint;
+pub(crate) mod feed;
+pub(crate) mod floating;
+pub(crate) mod http;
+pub(crate) mod http_settings;
+pub(crate) mod network_nodes;
+pub mod network_policy;
+pub(crate) mod pacing;
+pub(crate) mod peer_list;
+pub(crate) mod shared_item;
+pub(crate) mod stream;
+pub(crate) mod volume;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_api::id::{Id, IdBuf};
@@ -13,8 +32,6 @@ use swarm_api::{
 };
 use swarm_api::{CertificateAssignment, ChallengeAssignment, HttpServiceAssignment, HttpSettings};
 use swarm_raft_store::View;
-
-use super::{network_policy, volume};
 
 /// Identifies an assignment. Variants are in dependency order, so a task sorts after all of its
 /// dependencies.
@@ -213,7 +230,7 @@ fn add_node_assignments(
 
     add_volumes(view, node.id(), view.all::<Volume>().chain(view.pending_delete()), assignments);
 
-    if let Some(floating) = crate::floating::assignment(view, node) {
+    if let Some(floating) = crate::assignments::floating::assignment(view, node) {
         let item = assignment::Item::Floating(floating);
         assignments.insert(AssignmentKey::Floating, to_assignment(item));
     }
@@ -298,7 +315,7 @@ pub(super) fn has_attached_node(view: &View, task: &Task) -> bool {
 /// for its image.
 pub(super) fn dependencies(view: &View, task: &Task) -> Vec<AssignmentKey> {
     let mut keys = Vec::new();
-    if let Some(container) = task.spec.as_ref().and_then(|spec| spec.container.as_ref()) {
+    if let Some(container) = task.container() {
         let secrets = container.secrets.iter().map(|secret| secret.secret_id().to_owned());
         let configs = container.configs.iter().map(|config| config.config_id().to_owned());
         keys.extend(secrets.map(AssignmentKey::Secret));

@@ -4,47 +4,21 @@
 //! The dispatcher performs no scheduling: it distributes the decisions of the orchestrator and
 //! records status reports. Sessions last for one leadership term. Agents that cannot reach a
 //! manager keep running their current assignments. Callers are identified by their certificates.
+//!
+//! - `session`: registration, heartbeats and the detection of failed nodes.
+//! - `assignments`: computes and sends the state that each node needs.
+//! - `reports`: records the statuses and measurements that nodes send.
+//! - [`logs`]: relays container logs from nodes to clients.
 #![forbid(unsafe_code)]
 
-mod affected;
-mod assignment_set;
 mod assignments;
-mod cache;
-mod certificates;
-mod challenges;
-mod cluster_revert;
-mod drain;
-mod endpoint;
-mod eviction;
-mod feed;
-mod floating;
-mod http;
-mod http_settings;
-mod lease;
-mod liveness;
 pub mod logs;
-mod machine;
-mod network_nodes;
-pub mod network_policy;
-mod pacing;
-mod peer_list;
-mod problems;
-mod progress;
-mod register;
+mod reports;
 mod session;
-mod shared_item;
-mod status;
-mod stream;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 #[cfg(test)]
 mod tests;
-pub mod traffic;
-pub mod usage;
-mod validate_node;
-mod volume;
-mod wake;
-mod wrong_clocks;
 
 use std::collections::HashSet;
 use std::panic::{AssertUnwindSafe, resume_unwind};
@@ -75,19 +49,22 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::{Request, Response, Status};
 
-use crate::cluster_revert::SentIn;
-use crate::traffic::{TrafficRecords, TrafficReport};
-use crate::usage::UsageRecords;
-use cache::AssignmentCache;
-use register::Heartbeat;
-use session::{Session, Sessions};
-use shared_item::KnownDigests;
-use status::Report;
+use crate::assignments::cache::AssignmentCache;
+use crate::assignments::shared_item::KnownDigests;
+use crate::assignments::{challenges, drain, feed, http, stream};
+use crate::reports::status::{self, Report};
+use crate::reports::traffic::{TrafficRecords, TrafficReport};
+use crate::reports::usage::UsageRecords;
+use crate::reports::{problems, wake};
+use crate::session::cluster_revert::{self, SentIn};
+use crate::session::register::{self, Heartbeat};
+use crate::session::{Session, Sessions, lease, liveness, machine};
 
-pub use self::http::backends as http_backends;
-pub use assignments::AssignmentKey;
-pub use endpoint::service_endpoints;
-pub use stream::node_assignments;
+pub use assignments::endpoint::service_endpoints;
+pub use assignments::http::backends as http_backends;
+pub use assignments::stream::node_assignments;
+pub use assignments::{AssignmentKey, network_policy};
+pub use reports::{traffic, usage};
 
 /// Error message for a stale session, which causes the agent to register again.
 const SESSION_INVALID: &str = "session invalid";
@@ -424,7 +401,7 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         let mut lease = None;
         if session.needs_lease(|| lease::is_needed(&self.shared.store.view(), &session.node_id)) {
             period = period.min(lease::RENEW_INTERVAL);
-            lease = lease::grant(&self.shared.managers, &session.node_id).await;
+            lease = lease::grant(&self.shared, &session.node_id).await;
         }
 
         Ok(Response::new(HeartbeatResponse {

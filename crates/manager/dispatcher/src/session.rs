@@ -5,6 +5,16 @@
 //! has sent it in a message with a *version*, and *settled* once the node reports that it has
 //! applied that version.
 
+pub(crate) mod cluster_revert;
+pub(crate) mod eviction;
+pub(crate) mod lease;
+pub(crate) mod liveness;
+pub(crate) mod machine;
+pub(crate) mod progress;
+pub(crate) mod register;
+pub(crate) mod validate_node;
+pub(crate) mod wrong_clocks;
+
 use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -20,8 +30,8 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::assignments::Scope;
-use super::progress::Progress;
+use crate::assignments::Scope;
+use crate::session::progress::Progress;
 
 /// A node's registration with the dispatcher.
 pub(super) struct Session {

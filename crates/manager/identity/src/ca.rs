@@ -154,7 +154,8 @@ impl NodeCa {
     /// Returns the error for an invalid token. Valid tokens are never rate-limited.
     fn reject_token(&self, now: SystemTime) -> ApiError {
         let message = "a valid join token is necessary to join this cluster: run `swarmctl \
-                       join-token worker` or `swarmctl join-token manager` on a manager \
+                       cluster join-token worker` or \
+                       `swarmctl cluster join-token manager` on a manager \
                        (a temporary token may have expired or already been used)";
         self.record_failure(now, ApiError::Denied(message.into()))
     }

@@ -32,13 +32,12 @@ async fn main() -> BenchResult<()> {
     let store = Store::standalone();
     populate_store(&store, tasks / TASKS_PER_SERVICE).await?;
     let cancel = CancellationToken::new();
-    let (reconciler_store, reconciler_cancel) = (store.clone(), cancel.clone());
+    let (orchestrator_store, orchestrator_cancel) = (store.clone(), cancel.clone());
     let start = Instant::now();
-    let reconciler =
-        tokio::spawn(
-            async move { swarm_orchestrator::run(reconciler_store, reconciler_cancel).await },
-        );
-    // The reconciler creates the last service's tasks, so their assignment implies that all other
+    let orchestrator = tokio::spawn(async move {
+        swarm_orchestrator::run(orchestrator_store, orchestrator_cancel).await
+    });
+    // The orchestrator creates the last service's tasks, so their assignment implies that all other
     // services were processed.
     wait_for_assigned(&store, tasks / TASKS_PER_SERVICE, TASKS_PER_SERVICE).await?;
     println!("first pass over {tasks} tasks\ts\t{}", start.elapsed().as_secs_f64());
@@ -52,7 +51,7 @@ async fn main() -> BenchResult<()> {
     }
     println!("{TASKS_PER_ROUND} more tasks among {tasks}\tms\t{}", latencies.join(","));
     cancel.cancel();
-    Ok(reconciler.await??)
+    Ok(orchestrator.await??)
 }
 
 fn id(kind: &str, number: usize) -> String {

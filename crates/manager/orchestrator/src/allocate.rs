@@ -9,6 +9,7 @@
 mod address_pool;
 mod error;
 mod free_subnet;
+mod ingress;
 mod ipv6;
 mod network;
 mod node;
@@ -22,6 +23,8 @@ mod usage;
 
 pub use error::AllocationError;
 pub use free_subnet::host_routes;
+pub use ingress::ingress_address_error;
+pub(crate) use ingress::join_ingress;
 pub(crate) use network::{allocate_networks, release_networks};
 pub(crate) use node::{attach_node, needs_node_attachment};
 pub(crate) use pool::{IpPools, network_name};

@@ -1,5 +1,5 @@
 //! Connects running tasks to additional networks on request. Addresses come from the allocator and
-//! are released by the reconciler when the task terminates or disconnects.
+//! are released by the orchestrator when the task terminates or disconnects.
 
 mod attachments;
 
@@ -20,7 +20,7 @@ pub struct ConnectResult {
     pub network: Option<Network>,
 }
 
-/// Allocates addresses outside the reconciler's passes. Indexes the whole store once and then
+/// Allocates addresses outside the orchestrator's passes. Indexes the whole store once and then
 /// updates the index incrementally.
 pub struct NetworkConnector(PassCache);
 

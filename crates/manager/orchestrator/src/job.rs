@@ -1,5 +1,5 @@
 //! Job run history, stored in the service object. The control API starts a run whenever a job
-//! changes, and the reconciler starts the runs of a cron schedule. Only the reconciler creates
+//! changes, and the orchestrator starts the runs of a cron schedule. Only the orchestrator creates
 //! tasks.
 
 use swarm_api::time::UnixTime;

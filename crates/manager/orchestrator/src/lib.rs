@@ -1,4 +1,4 @@
-//! The reconciler. Each pass computes changes from one store snapshot and commits them in one
+//! The orchestrator. Each pass computes changes from one store snapshot and commits them in one
 //! transaction.
 //!
 //! A pass is a pure function of the view and the current time. Its stages run in this order:
@@ -10,7 +10,8 @@
 //!    updates and prunes history.
 //! 5. `schedule` assigns tasks to nodes and binds them to their volumes. It calls `allocate` for
 //!    the virtual IPs and ports of the services, and for the addresses of the tasks that it places.
-//! 6. `allocate` updates the addresses of nodes, and deletes removed networks that are unused.
+//! 6. `allocate` adds the ingress network to the tasks of newly routed services, updates the
+//!    addresses of nodes, and deletes removed networks that are unused.
 //!
 //! The stages operate on a `Pass`, which overlays pending changes on the view, and group a
 //! service's tasks by `slot`. They never call agents; the dispatcher delivers the committed
@@ -53,6 +54,7 @@ use swarm_raft_store::View;
 
 pub use allocate::{
     AddressUsage, AllocationError, DYNAMIC_PORTS, address_usage, holds_address, host_routes,
+    ingress_address_error,
 };
 pub use connect::NetworkConnector;
 pub use explain::explain;
@@ -61,7 +63,7 @@ pub use orchestrate::stack_policy::stacks as task_stacks;
 pub use orchestrate::unreachable::EVICTION_PAUSE;
 pub use pass::plan::Plan;
 pub use rebalance::{Relocation, plan_relocations, relocate};
-pub use runner::{ReconcileError, run, run_with_clock};
+pub use runner::{OrchestratorError, run, run_with_clock};
 pub use simulate::simulate;
 pub use slot::restart_policy::should_restart;
 pub use slot::up_to_date::meets_constraints;
@@ -108,7 +110,13 @@ fn compute_scoped_plan(
     // The address pools are built on first use, because many passes allocate nothing.
     let mut pools = None;
     let orchestrated = wakeup_times.keys().cloned();
-    let waiting_services = schedule::schedule_pending(pass, &mut pools, orchestrated);
+    let mut waiting_services = schedule::schedule_pending(pass, &mut pools, orchestrated);
+    for service_id in wakeup_times.keys() {
+        // Like a pending task, the service is tried again when an address becomes free.
+        if allocate::join_ingress(pass, &mut pools, service_id).is_err() {
+            waiting_services.insert(service_id.clone());
+        }
+    }
 
     let unattached =
         pass.tasks.values().flatten().filter(|task| allocate::needs_node_attachment(pass, task));
@@ -168,7 +176,6 @@ fn orchestrate_all(
 
 /// Returns whether the service's tasks can only be placed with the tasks of other services.
 fn joins_services(service: &Service) -> bool {
-    let container = service.task_spec().and_then(|task| task.container.as_ref());
-    let access = container.and_then(|container| container.host_access.as_ref());
+    let access = service.container().and_then(|container| container.host_access.as_ref());
     access.is_some_and(|access| !access.joined_services().is_empty())
 }

@@ -1,4 +1,4 @@
-//! The orchestrator. Determines the number, slots and specs of a service's tasks and handles
+//! The stage of a pass that determines the number, slots and specs of a service's tasks and handles
 //! terminated tasks. Scheduling and address allocation happen in later stages.
 
 pub(crate) mod clock_skew;

@@ -10,11 +10,11 @@ const MAX_REVISIONS: usize = 10;
 /// A revision that is not in the history. The message is meant to follow `service NAME`.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RevisionError {
-    #[error("has no version {number}: it has never been updated")]
+    #[error("has no revision {number}: it has never been updated")]
     NeverUpdated { number: u64 },
     #[error(
-        "cannot roll back to version {number}: current version is {current}; available \
-         versions: {}",
+        "cannot roll back to revision {number}: current revision is {current}; available \
+         revisions: {}",
         join(.available)
     )]
     NotRetained { number: u64, current: u64, available: Vec<u64> },
@@ -40,13 +40,16 @@ pub fn replace_spec(service: &mut Service, spec: ServiceSpec, now: Timestamp) {
         service.history.drain(..excess);
     }
     service.previous_spec = Some(old);
+    service.previous_submitted_values.clone_from(&service.submitted_values);
 }
 
 /// Like [`replace_spec`], for an earlier spec. An autoscaled service keeps its replica count, which
 /// matches the current load.
 pub fn roll_back_spec(service: &mut Service, mut spec: ServiceSpec, now: Timestamp) {
     spec.keep_autoscaled_replicas(service);
+    let restored_values = std::mem::take(&mut service.previous_submitted_values);
     replace_spec(service, spec, now);
+    service.submitted_values = restored_values;
 }
 
 /// Records the outcome of the spec of `before`, if a change of `service` has made it a revision.
@@ -124,6 +127,18 @@ mod tests {
     }
 
     #[test]
+    fn rollback_swaps_the_submitted_values() {
+        let mut service = service_after(std::iter::empty());
+        service.submitted_values = "first".into();
+        replace_spec(&mut service, spec_with(1, 1), Timestamp::default());
+        service.submitted_values = "second".into();
+
+        roll_back_spec(&mut service, spec_with(0, 1), Timestamp::default());
+        assert_eq!(service.submitted_values, "first");
+        assert_eq!(service.previous_submitted_values, "second");
+    }
+
+    #[test]
     fn rollback_does_not_put_a_woken_service_to_sleep() {
         let autoscale = Some(swarm_api::Autoscale { max: 5, ..Default::default() });
         let spec = |image, replicas| ServiceSpec { autoscale, ..spec_with(image, replicas) };
@@ -144,7 +159,7 @@ mod tests {
         let service = service_after((1..=12).map(|image| spec_with(image, 1)));
         assert_eq!(service.history.len(), MAX_REVISIONS);
         let error = restore_spec(&service, 2).unwrap_err().to_string();
-        assert!(error.contains("current version is 13; available versions: 3, 4,"), "{error}");
+        assert!(error.contains("current revision is 13; available revisions: 3, 4,"), "{error}");
         assert!(
             restore_spec(&service_after(std::iter::empty()), 1)
                 .unwrap_err()

@@ -1,8 +1,8 @@
-//! The reconciler's event loop. When idle, it runs a pass immediately after a commit; commits that
-//! arrive during a pass are batched into the next one. This is the only reconciler module that
-//! reads the clock, generates IDs and writes to the store.
+//! The orchestrator's event loop. When idle, it runs a pass immediately after a commit; commits
+//! that arrive during a pass are batched into the next one. This is the only orchestrator module
+//! that reads the clock, generates IDs and writes to the store.
 //!
-//! A panic never ends the reconciler. [`quarantine`] leaves out the objects that cause it. If no
+//! A panic never ends the orchestrator. [`quarantine`] leaves out the objects that cause it. If no
 //! object does, the loop is restarted with backoff.
 
 mod quarantine;
@@ -39,11 +39,11 @@ const RETRY_DELAY: Duration = Duration::from_millis(250);
 /// Maximum number of commits batched into one pass.
 const MAX_BATCHED_COMMITS: usize = 10_000;
 
-/// Error that terminates the reconciler.
+/// Error that terminates the orchestrator.
 #[derive(Debug, thiserror::Error)]
-pub enum ReconcileError {
+pub enum OrchestratorError {
     /// This manager is no longer the leader.
-    #[error("reconciler stopped after losing leadership: {0}")]
+    #[error("orchestrator stopped after losing leadership: {0}")]
     NotLeader(#[source] StoreError),
     /// The store no longer accepts writes.
     #[error("reconcile: {0}")]
@@ -69,8 +69,8 @@ pub(super) fn plan_with_random_ids(cache: &PassCache, now: UnixTime, scope: &Sco
     compute_scoped_plan(cache, now, &mut swarm_api::id::common_prefix_ids(), scope)
 }
 
-/// Runs the reconciler until canceled or until the store fails permanently.
-pub async fn run(store: Store, cancel: CancellationToken) -> Result<(), ReconcileError> {
+/// Runs the orchestrator until canceled or until the store fails permanently.
+pub async fn run(store: Store, cancel: CancellationToken) -> Result<(), OrchestratorError> {
     run_with_clock(store, Clock::system(), Statuses::default(), cancel).await
 }
 
@@ -80,7 +80,7 @@ pub async fn run_with_clock(
     clock: Clock,
     statuses: Statuses,
     cancel: CancellationToken,
-) -> Result<(), ReconcileError> {
+) -> Result<(), OrchestratorError> {
     run_with_planner(store, clock, statuses, cancel, plan_with_random_ids).await
 }
 
@@ -90,8 +90,8 @@ pub(super) async fn run_with_planner(
     statuses: Statuses,
     cancel: CancellationToken,
     planner: Planner,
-) -> Result<(), ReconcileError> {
-    let supervisor = Supervisor::new("reconciler", &statuses, clock.clone());
+) -> Result<(), OrchestratorError> {
+    let supervisor = Supervisor::new("orchestrator", &statuses, clock.clone());
     let start = || {
         let steady = Some(SteadyPeriod::new(clock.clone()));
         let runner = Runner { planner, steady, ..Runner::new(store.clone(), clock.clone()) };
@@ -153,7 +153,7 @@ impl Runner {
         mut self,
         mut events: Subscription,
         supervisor: &Supervisor,
-    ) -> Result<(), ReconcileError> {
+    ) -> Result<(), OrchestratorError> {
         let mut consecutive_writes = 0;
         loop {
             self.retry_quarantined(supervisor).await;
@@ -164,7 +164,7 @@ impl Runner {
             }
 
             let wrote = match self.run_pass().await {
-                Err(ReconcileError::Panicked(message)) => {
+                Err(OrchestratorError::Panicked(message)) => {
                     if self.quarantine_culprits(supervisor).await {
                         continue;
                     }
@@ -178,7 +178,7 @@ impl Runner {
             if consecutive_writes > MAX_CONSECUTIVE_WRITES {
                 tracing::error!(
                     passes = consecutive_writes,
-                    "reconciler is not converging; throttling passes"
+                    "orchestrator is not converging; throttling passes"
                 );
                 tokio::time::sleep(THROTTLE_DELAY).await;
             }
@@ -264,7 +264,7 @@ impl Runner {
 
     /// Runs one pass in one transaction. Returns whether the pass wrote any changes. If it fails,
     /// its scope is kept for the next pass.
-    pub(super) async fn run_pass(&mut self) -> Result<bool, ReconcileError> {
+    pub(super) async fn run_pass(&mut self) -> Result<bool, OrchestratorError> {
         let mut scope = std::mem::take(&mut self.scope);
         let view = self.store.view();
 
@@ -306,7 +306,7 @@ impl Runner {
             }
             Err(PassError::Panicked(message)) => {
                 self.scope = scope;
-                Err(ReconcileError::Panicked(message))
+                Err(OrchestratorError::Panicked(message))
             }
         }
     }
@@ -379,10 +379,10 @@ impl Runner {
 }
 
 /// Sleeps before the retry if the error is transient. Otherwise returns the error.
-async fn handle_error(error: StoreError) -> Result<(), ReconcileError> {
+async fn handle_error(error: StoreError) -> Result<(), OrchestratorError> {
     match error {
-        StoreError::NotLeader { .. } => Err(ReconcileError::NotLeader(error)),
-        StoreError::Fatal(_) => Err(ReconcileError::Store(error)),
+        StoreError::NotLeader { .. } => Err(OrchestratorError::NotLeader(error)),
+        StoreError::Fatal(_) => Err(OrchestratorError::Store(error)),
         other => {
             tracing::warn!(error = %other, "failed to commit reconciliation pass; retrying");
             tokio::time::sleep(RETRY_DELAY).await;

@@ -82,7 +82,7 @@ fn assign_pending_tasks(pass: &mut Pass<'_>, pools: &mut Option<IpPools>, pendin
     let mut cluster = pass.cache.take_scheduler_view();
     apply_pass_changes(pass, &mut cluster);
     place_tasks(pass, pools, pending, &mut cluster);
-    revert_pass_changes(pass, &mut cluster);
+    undo_pass_changes(pass, &mut cluster);
     pass.cache.restore_scheduler_view(cluster);
 }
 
@@ -307,8 +307,8 @@ fn apply_pass_changes(pass: &Pass<'_>, cluster: &mut ClusterView) {
     }
 }
 
-/// Reverts the pending changes and placements, restoring the scheduler view to the stored state.
-fn revert_pass_changes(pass: &Pass<'_>, cluster: &mut ClusterView) {
+/// Undoes the pending changes and placements, restoring the scheduler view to the stored state.
+fn undo_pass_changes(pass: &Pass<'_>, cluster: &mut ClusterView) {
     for (id, task) in &pass.tasks {
         if let Some(task) = task {
             cluster.remove_task(task);

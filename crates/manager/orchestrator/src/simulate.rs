@@ -18,7 +18,7 @@ use swarm_controller::clock::Clock;
 use swarm_raft_store::{Store, StoreError, Subscription, Transaction, View};
 use tokio_util::sync::CancellationToken;
 
-use super::runner::{ReconcileError, Runner};
+use super::runner::{OrchestratorError, Runner};
 use crate::task_status::record_task_statuses;
 
 /// Maximum number of simulation steps. Sufficient for updating several hundred tasks one at a time.
@@ -34,7 +34,7 @@ pub async fn simulate(
     store: &Store,
     start: UnixTime,
     cancel: &CancellationToken,
-) -> Result<bool, ReconcileError> {
+) -> Result<bool, OrchestratorError> {
     // The simulated time is an atomic integer, so that the runner's clock can share it.
     let time = Arc::new(AtomicI64::new(start.as_nanos()));
     let clock_time = Arc::clone(&time);
@@ -60,10 +60,10 @@ pub async fn simulate(
             runner.run_pass().await?;
             continue;
         }
-        if agents.report(store, &clock).await.map_err(ReconcileError::Store)? {
+        if agents.report(store, &clock).await.map_err(OrchestratorError::Store)? {
             continue;
         }
-        if store.transact(now, approve_canary_steps).await.map_err(ReconcileError::Store)? {
+        if store.transact(now, approve_canary_steps).await.map_err(OrchestratorError::Store)? {
             continue;
         }
 
@@ -185,15 +185,19 @@ fn next_status(view: &View, task: &Task) -> Option<TaskStatusUpdate> {
     };
 
     let was_awaiting = task.status.as_ref().is_some_and(|status| status.awaiting_volumes);
-    let has_changed =
-        state > task.state() || (awaiting_volumes && !was_awaiting) || task.is_being_rechecked();
+    let added = || task.networks.iter().filter(|network| network.dynamic && !network.detaching);
+    let is_joining =
+        added().any(|network| !task.has_link(network) || task.awaits_readiness_result());
+    let needs_check = is_joining || task.is_being_rechecked();
+    let has_changed = state > task.state() || (awaiting_volumes && !was_awaiting) || needs_check;
     if !reachable || !task.occupies_node() || !has_changed {
         return None;
     }
 
     let mut status = TaskStatus { state: state.into(), awaiting_volumes, ..TaskStatus::default() };
+    status.connected_networks = added().map(|network| network.network_id.clone()).collect();
     // A simulated task serves any new port or route.
-    if let Some(check) = task.readiness.as_ref().filter(|_| task.is_being_rechecked()) {
+    if let Some(check) = task.readiness.as_ref().filter(|_| needs_check) {
         let passed = ReadinessResult {
             revision: check.revision,
             listening: true,

@@ -153,7 +153,7 @@ pub(crate) fn writes_to_volume_of_node(mount: &Mount) -> bool {
 /// Returns whether the task starts only after its predecessor has stopped.
 pub(crate) fn is_stop_first(service: &Service, task: &Task) -> bool {
     let update_order = update_order(service, service.update_config());
-    (update_order == UpdateOrder::StopFirst && !task.starts_first)
+    update_order == UpdateOrder::StopFirst
         || task.scheduled_stop_first
         || !task.stop_first_reason.is_empty()
 }

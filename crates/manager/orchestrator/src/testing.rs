@@ -1,4 +1,4 @@
-//! Reconciler test harness: a standalone store with simulated agents that reach the desired state
+//! Orchestrator test harness: a standalone store with simulated agents that reach the desired state
 //! instantly.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "test code")]
 

@@ -95,7 +95,7 @@ pub fn unavailable_reason(view: &View, volume: &Volume) -> Option<String> {
     let alternative = if failover::is_advisable(view, volume) {
         format!("'swarmctl volume failover {name}', ")
     } else if volume.retained.iter().any(|copy| copy.is_kept && !copy.expired) {
-        format!("'swarmctl volume copies {name}' to choose a kept copy, ")
+        format!("'swarmctl volume copy ls {name}' to choose a kept copy, ")
     } else {
         String::new()
     };
@@ -144,7 +144,7 @@ pub fn unavailable_reason(view: &View, volume: &Volume) -> Option<String> {
         return Some(format!(
             "volume {name} may lack recent writes, because node {host} was reverted to an older \
              disk: run {alternative}'swarmctl volume restore {name}', or continue with that disk \
-             with 'swarmctl volume promote --node {}'",
+             with 'swarmctl volume copy promote --node {}'",
             node.trusted_name()
         ));
     }
@@ -225,7 +225,8 @@ fn conflict_message(view: &View, volume: &Volume) -> String {
 
 fn promotion_advice(name: &str) -> String {
     format!(
-        "choose from 'swarmctl volume copies {name}' with 'swarmctl volume promote {name} COPY'"
+        "choose from 'swarmctl volume copy ls {name}' with \
+         'swarmctl volume copy promote {name} COPY'"
     )
 }
 

@@ -2,8 +2,9 @@
 //! and stops them when it loses leadership. This module is the only writer of [`LeaderState`].
 //!
 //! A panic in a component does not end a term, because stored data may cause it on every manager,
-//! and the user needs a leader to remove that data. Controllers, the reconciler and the dispatcher
-//! are retried with backoff, and the log broker runs each subscription in a separate task.
+//! and the user needs a leader to remove that data. Controllers, the orchestrator and the
+//! dispatcher are retried with backoff, and the log broker runs each subscription in a separate
+//! task.
 //!
 //! If an actor returns because it cannot use the store, another manager takes over or this manager
 //! restarts all actors. Repeated failures of that kind shut the node down.
@@ -27,7 +28,7 @@ use swarm_dispatcher::usage::UsageAggregator;
 use swarm_identity::credential_dates::CredentialDates;
 use swarm_identity::root_rotation::RotationReconciler;
 use swarm_identity::tunnel_secret::TunnelSecretRotation;
-use swarm_orchestrator::ReconcileError;
+use swarm_orchestrator::OrchestratorError;
 use swarm_orchestrator::rebalance::automatic::Balancer;
 use swarm_raft_store::{Leadership, Replica, Store, StoreError};
 use tokio::sync::watch;
@@ -39,7 +40,7 @@ use crate::autoscale::{Autoscaler, IdleScaler};
 use crate::leader::bootstrap;
 use crate::leader::bootstrap::ClusterSeed;
 use crate::leader::release_check::ReleaseCheck;
-use crate::leader::standby::StandbyController;
+use crate::leader::spare_managers::SpareManagerController;
 use crate::leader::state::{LeaderServices, LeaderState};
 use crate::leader::transfer::LeadershipTransfer;
 use crate::raft::membership;
@@ -77,9 +78,9 @@ pub enum TermError {
     /// The writes at the start of the term failed.
     #[error("failed to assume leadership: {0}")]
     TakeOver(#[source] ApiError),
-    /// The reconciler returned an error.
-    #[error("reconciler failed: {0}")]
-    Reconciler(#[source] ReconcileError),
+    /// The orchestrator returned an error.
+    #[error("orchestrator failed: {0}")]
+    Orchestrator(#[source] OrchestratorError),
     /// The dispatcher returned an error.
     #[error("dispatcher failed: {0}")]
     Dispatcher(#[source] DispatchError),
@@ -312,7 +313,7 @@ impl TermRunner {
         LeaderServices { dispatcher, log_broker }
     }
 
-    /// Starts the reconciler and the controllers. Returns a token that stops only them.
+    /// Starts the orchestrator and the controllers. Returns a token that stops only them.
     fn start_jobs(
         &self,
         services: &LeaderServices,
@@ -322,15 +323,15 @@ impl TermRunner {
         let store = &self.store;
         let stop = term_ended.child_token();
 
-        let reconciler = swarm_orchestrator::run_with_clock(
+        let orchestrator = swarm_orchestrator::run_with_clock(
             store.clone(),
             self.clock.clone(),
             self.statuses.clone(),
             stop.clone(),
         );
         actors.spawn(async {
-            reconciler.await.map_err(TermError::Reconciler)?;
-            Ok("reconciler")
+            orchestrator.await.map_err(TermError::Orchestrator)?;
+            Ok("orchestrator")
         });
 
         let term = Term {
@@ -366,7 +367,7 @@ impl TermRunner {
             credentials: self.credentials.clone(),
         });
         let credentials = self.credentials.clone();
-        controllers.add(StandbyController::new(
+        controllers.add(SpareManagerController::new(
             store.clone(),
             managers,
             clock.clone(),
@@ -422,7 +423,7 @@ impl TermRunner {
 struct Actors {
     /// The dispatcher and the log broker. They serve the nodes, and last for the whole term.
     services: JoinSet<ActorExit>,
-    /// The reconciler and the controllers. They are restarted after a step of the clock.
+    /// The orchestrator and the controllers. They are restarted after a step of the clock.
     jobs: JoinSet<ActorExit>,
 }
 

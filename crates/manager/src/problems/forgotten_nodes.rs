@@ -26,7 +26,8 @@ impl Check<View> for ForgottenNodes {
                  as after a revert to snapshots from before it joined"
             );
             let remedy = "repeat the lost changes, and save the data of its volumes; then run \
-                          'swarmctl leave --force' on it, which stops its tasks, and join it again";
+                          'swarmctl cluster leave --force' on it, which stops its tasks, \
+                          and join it again";
             report.add(&NODE_FORGOTTEN, Object::named("node", node_id.to_string()), cause, remedy);
         }
     }

@@ -93,7 +93,7 @@ fn describe(view: &View, member: &Member, fault: &MemberFault) -> (Kind, String,
         MemberFault::Cloned { addr: clone_addr } => (
             CLONED,
             format!("the manager runs at {addr}, and a copy of it at {clone_addr} was rejected"),
-            "stop the copy, or make it a new node: run 'swarmctl leave' and 'swarmctl \
+            "stop the copy, or make it a new node: run 'swarmctl cluster leave' and 'swarmctl \
              join' on it",
         ),
         MemberFault::Reverted => (

@@ -100,7 +100,7 @@ impl NotReadyReason {
         if let Some(original_addr) = self.replica.known_original() {
             return format!(
                 "this host is a copy of the manager that runs at {original_addr}: to make it a \
-                 new node, run 'swarmctl leave' and 'swarmctl join'"
+                 new node, run 'swarmctl cluster leave' and 'swarmctl join'"
             );
         }
         if let Some(reason) = self.join_status.borrow().clone() {
@@ -136,8 +136,11 @@ fn format_quorum_message(manager_count: usize, unreachable: &[String], autolock:
     }
 
     // A locked manager cannot use its TLS key, so it looks the same as one that is down.
-    let unlock_hint =
-        if autolock { "if a manager has restarted, run 'swarmctl unlock' on it; " } else { "" };
+    let unlock_hint = if autolock {
+        "if a manager has restarted, run 'swarmctl cluster unlock' on it; "
+    } else {
+        ""
+    };
     format!(
         "{} of {manager_count} managers are reachable and {} are required; no response from {}; \
          {unlock_hint}if a manager's address has changed, specify it with 'swarmctl cluster \
@@ -166,7 +169,7 @@ mod tests {
         assert_eq!(format_quorum_message(1, &[], true), "an election is in progress");
 
         let message = format_quorum_message(3, &unreachable, true);
-        assert!(message.contains("run 'swarmctl unlock' on it"), "{message}");
+        assert!(message.contains("run 'swarmctl cluster unlock' on it"), "{message}");
     }
 
     #[test]

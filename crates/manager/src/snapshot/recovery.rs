@@ -240,7 +240,7 @@ pub fn restore(
 }
 
 /// Cancels the volume operations in a snapshot. They may have ended long ago, and repeating a
-/// restore would replace newer data. If one was committed, the reconciler finds its copy in the
+/// restore would replace newer data. If one was committed, the orchestrator finds its copy in the
 /// inventory of the node.
 fn cancel_volume_operations(tx: &mut Transaction, now: UnixTime) -> Result<(), ApiError> {
     let busy = tx.view().all::<Volume>().filter(|volume| volume.operation.is_some());

@@ -9,31 +9,36 @@ use tokio::net::{TcpListener, TcpSocket};
 
 const BACKLOG: u32 = 1024;
 
+/// The treatment of an address that the host does not have.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum MissingAddress {
+    /// The listener works as soon as the host has the address again.
+    Accept,
+    Reject,
+}
+
 /// Listens on `address`. Either wildcard address stands for both IP versions, as in Docker.
-///
-/// With `may_be_missing`, an address that the host does not have is accepted, and works as soon as
-/// the host has it again.
-pub fn listen(address: SocketAddr, may_be_missing: bool) -> io::Result<TcpListener> {
+pub fn listen(address: SocketAddr, missing: MissingAddress) -> io::Result<TcpListener> {
     if !address.ip().is_unspecified() {
-        return bind(address, may_be_missing);
+        return bind(address, missing);
     }
 
-    match bind(SocketAddr::from((Ipv6Addr::UNSPECIFIED, address.port())), false) {
+    match bind(SocketAddr::from((Ipv6Addr::UNSPECIFIED, address.port())), MissingAddress::Reject) {
         Err(error) if error.raw_os_error() == Some(Errno::EAFNOSUPPORT as i32) => {
-            bind(address, false)
+            bind(address, MissingAddress::Reject)
         }
         result => result,
     }
 }
 
-fn bind(address: SocketAddr, may_be_missing: bool) -> io::Result<TcpListener> {
+fn bind(address: SocketAddr, missing: MissingAddress) -> io::Result<TcpListener> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
     socket.set_reuseaddr(true)?;
     if address.is_ipv6() {
         setsockopt(&socket, sockopt::Ipv6V6Only, &false)?;
     }
     // The option also applies to IPv6 sockets.
-    setsockopt(&socket, sockopt::IpFreebind, &may_be_missing)?;
+    setsockopt(&socket, sockopt::IpFreebind, &(missing == MissingAddress::Accept))?;
 
     socket.bind(address)?;
     socket.listen(BACKLOG)

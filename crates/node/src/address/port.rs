@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use swarm_overlay_net::{PortClaim, PortHolder, Protocol, find_port_holder};
 
 use super::DEFAULT_PORT;
-use super::listen::listen;
+use super::listen::{MissingAddress, listen};
 use crate::state::settings::RequestedAddresses;
 
 /// Last port that is tried.
@@ -38,7 +38,8 @@ pub async fn choose(ip: IpAddr) -> u16 {
 
     // Other errors are reported when the node binds the port.
     let is_taken = |port| {
-        listen(SocketAddr::new(ip, port), false).is_err_and(|e| e.kind() == ErrorKind::AddrInUse)
+        listen(SocketAddr::new(ip, port), MissingAddress::Reject)
+            .is_err_and(|e| e.kind() == ErrorKind::AddrInUse)
     };
     (first..=LAST_PORT).find(|port| !is_taken(*port)).unwrap_or(DEFAULT_PORT)
 }

@@ -42,6 +42,11 @@ pub struct NetworkArgs {
     #[arg(long, num_args = 0..=1, require_equals = true, default_value = "true")]
     #[arg(default_missing_value = "true", action = clap::ArgAction::Set, value_name = "BOOL")]
     pub iptables: bool,
+    /// Shorten the way of packets between containers with BPF programs, where the kernel and the
+    /// host's network allow it
+    #[arg(long, num_args = 0..=1, require_equals = true, default_value = "true")]
+    #[arg(default_missing_value = "true", action = clap::ArgAction::Set, value_name = "BOOL")]
+    pub fast_path: bool,
 }
 
 impl NetworkArgs {

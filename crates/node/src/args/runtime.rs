@@ -4,8 +4,9 @@ use std::num::NonZeroU64;
 use std::path::PathBuf;
 
 use clap::ValueEnum;
+use swarm_api::runtime;
 use swarm_engine::cgroup::driver::Driver;
-use swarm_engine::{RuntimeConfig, SharedMemory, Sharing, Ulimit, cdi, ulimit};
+use swarm_engine::{OciRuntime, RuntimeConfig, SharedMemory, Sharing, Ulimit, cdi, ulimit};
 
 /// Container runtime flags.
 #[derive(Debug, clap::Args)]
@@ -30,6 +31,12 @@ pub struct RuntimeArgs {
     /// --cgroup-parent is not a path
     #[arg(long, value_name = "DRIVER", default_value = "auto")]
     cgroup_driver: CgroupDriver,
+    /// Register an OCI runtime. Its arguments follow the path, separated by spaces (repeatable)
+    #[arg(long, value_name = "NAME=PATH", value_parser = parse_runtime)]
+    add_runtime: Vec<OciRuntime>,
+    /// Runtime of containers that do not specify one; runc is the built-in runtime
+    #[arg(long, value_name = "NAME", default_value = runtime::BUILT_IN)]
+    default_runtime: String,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -73,6 +80,8 @@ impl RuntimeArgs {
                 CgroupDriver::Systemd => Some(Driver::Systemd),
                 CgroupDriver::Cgroupfs => Some(Driver::Cgroupfs),
             },
+            runtimes: self.add_runtime.clone(),
+            default_runtime: self.default_runtime.clone(),
         }
     }
 }
@@ -88,6 +97,29 @@ enum RuntimeArgError {
     UnknownUlimit(String),
     #[error("the soft limit exceeds the hard limit in {0:?}")]
     SoftExceedsHard(String),
+    #[error("expected NAME=PATH, such as runsc=/usr/bin/runsc, got {0:?}")]
+    RuntimeSyntax(String),
+    #[error(transparent)]
+    RuntimeName(#[from] runtime::InvalidName),
+    #[error("the runtime name {0:?} is reserved: choose another name")]
+    ReservedRuntime(String),
+}
+
+/// Parses `NAME=PATH [ARGUMENT…]`. The path is absolute, or the name of a system's program.
+fn parse_runtime(text: &str) -> Result<OciRuntime, RuntimeArgError> {
+    let (name, command) = text.split_once('=').unwrap_or_default();
+    let mut words = command.split_whitespace();
+    let Some(path) = words.next().filter(|path| path.starts_with('/') || !path.contains('/'))
+    else {
+        return Err(RuntimeArgError::RuntimeSyntax(text.to_owned()));
+    };
+
+    runtime::check_name(name)?;
+    if !runtime::is_external(name) {
+        return Err(RuntimeArgError::ReservedRuntime(name.to_owned()));
+    }
+    let args = words.map(str::to_owned).collect();
+    Ok(OciRuntime { name: name.to_owned(), path: path.into(), args })
 }
 
 fn parse_shm_size(text: &str) -> Result<NonZeroU64, RuntimeArgError> {
@@ -103,24 +135,18 @@ fn parse_shm_size(text: &str) -> Result<NonZeroU64, RuntimeArgError> {
 
 /// Parses `NAME=SOFT[:HARD]`. The hard limit defaults to the soft limit.
 fn parse_ulimit(text: &str) -> Result<Ulimit, RuntimeArgError> {
-    let Some((name, limits)) = text.split_once('=') else {
+    let Some(swarm_api::Ulimit { name, soft, hard }) = swarm_spec::kernel::parse_ulimit(text)
+    else {
         return Err(RuntimeArgError::UlimitSyntax(text.to_owned()));
     };
-    let (soft, hard) = limits.split_once(':').unwrap_or((limits, limits));
-    let (Some(soft), Some(hard)) = (parse_limit(soft), parse_limit(hard)) else {
-        return Err(RuntimeArgError::UlimitSyntax(text.to_owned()));
-    };
+    // -1 becomes the kernel's value for unlimited.
+    let (soft, hard) = (soft.cast_unsigned(), hard.cast_unsigned());
 
-    if ulimit::resource(name).is_none() {
-        return Err(RuntimeArgError::UnknownUlimit(name.to_owned()));
+    if ulimit::resource(&name).is_none() {
+        return Err(RuntimeArgError::UnknownUlimit(name));
     }
     if soft > hard {
         return Err(RuntimeArgError::SoftExceedsHard(text.to_owned()));
     }
-    Ok(Ulimit { name: name.to_owned(), soft, hard })
-}
-
-/// Parses a soft or hard limit, in which `-1` means unlimited.
-fn parse_limit(text: &str) -> Option<u64> {
-    if text == "-1" { Some(u64::MAX) } else { text.parse().ok() }
+    Ok(Ulimit { name, soft, hard })
 }

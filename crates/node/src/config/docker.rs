@@ -1,4 +1,6 @@
 //! `swarmd --import-docker-config`: converts Docker's `daemon.json` to a configuration file.
+//!
+//! In Docker: <https://github.com/moby/moby/blob/v28.5.2/daemon/config/config.go>.
 
 mod keys;
 
@@ -44,6 +46,10 @@ pub(super) fn convert(text: &str) -> Result<Conversion> {
     let text = text.trim_start_matches('\u{feff}');
     let text = if text.trim().is_empty() { "{}" } else { text };
     let document: BTreeMap<String, serde_json::Value> = serde_json::from_str(text)?;
+
+    // The default runtime is valid only after the runtimes have been registered.
+    let mut document = Vec::from_iter(document);
+    document.sort_by_key(|(name, _)| name == "default-runtime");
 
     let command_line = CommandLine::parse(Vec::new())?;
     let mut conversion = Conversion::default();

@@ -37,8 +37,9 @@ pub fn check(config: &Config) -> Result<(), ConfigError> {
         .check("node-generic-resource", resource::parse_advertised(&args.node_generic_resource))?;
     config.check("label", check_label_size(&args.labels))?;
 
-    let cgroup_driver = args.runtime.to_config().cgroup_driver;
-    config.check("cgroup-parent", Layout::validate(cgroup_driver, &args.cgroup_parent))?;
+    let runtime = args.runtime.to_config();
+    config.check("cgroup-parent", Layout::validate(runtime.cgroup_driver, &args.cgroup_parent))?;
+    config.check("default-runtime", runtime.find_runtime(&runtime.default_runtime))?;
 
     if let Some(hostname) = &args.hostname {
         config.check("hostname", name::validate_node_hostname(hostname))?;

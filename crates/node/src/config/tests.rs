@@ -80,6 +80,8 @@ fn errors_name_the_file_and_line() {
         ("metrics-token-file = '/t'", "c.toml:2: invalid metrics-token-file: "),
         ("default-ulimit = ['nofile=2:1']", "c.toml:2: invalid default-ulimit: "),
         ("registry-mirror = ['https://u:secret@a']", "c.toml:2: invalid registry-mirror: "),
+        ("default-runtime = 'runsc'", "c.toml:2: invalid default-runtime: "),
+        ("add-runtime = ['runc=/usr/sbin/runc']", "c.toml:2: invalid add-runtime: "),
         ("cgroup-parent = '/a'\ncgroup-driver = 'systemd'", "c.toml:2: invalid cgroup-parent: "),
         ("dns-search = ['a b']", "c.toml:2: invalid dns-search: "),
         ("https-proxy = 'ftp://u:secret@a'", "c.toml:2: invalid https-proxy: expected http"),
@@ -127,6 +129,22 @@ https-proxy = "http://proxy:3128"
     for invalid in ["[]", "{", r#"{"labels": "a=b"}"#] {
         docker::convert(invalid).unwrap_err();
     }
+}
+
+#[test]
+fn import_converts_runtimes() {
+    let json = r#"{"default-runtime": "runsc", "runtimes": {
+        "runsc": {"path": "/usr/bin/runsc", "runtimeArgs": ["--network=host"]},
+        "nvidia": {"path": "nvidia-container-runtime"},
+        "kata": {"runtimeType": "io.containerd.kata.v2"}
+    }}"#;
+    let conversion = docker::convert(json).unwrap();
+
+    let expected = r#"add-runtime = ["runsc=/usr/bin/runsc --network=host"]
+default-runtime = "runsc"
+"#;
+    assert_eq!(conversion.settings, expected);
+    assert_eq!(conversion.warnings.len(), 2, "{:?}", conversion.warnings);
 }
 
 #[test]

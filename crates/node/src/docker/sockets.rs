@@ -127,8 +127,14 @@ impl Sockets {
         let mut fds = Vec::new();
         for (spec, inherited) in specs {
             let Some(socket) = bind(&spec, inherited).await? else { continue };
-            set_permissions(&spec)
-                .with_context(|| format!("failed to set permissions of {}", spec.path.display()))?;
+            let path = spec.path.display();
+            match set_permissions(&spec, Group::from_name) {
+                Err(error) if spec.is_optional => {
+                    tracing::warn!(%error, "not serving the Docker API on {path}");
+                    continue;
+                }
+                result => result.with_context(|| format!("failed to set permissions of {path}"))?,
+            }
 
             fds.push((spec.path, socket.as_fd().try_clone_to_owned()?));
             let socket = UnixSocketListener { listener: socket, access: spec.access };
@@ -227,11 +233,21 @@ async fn bind(spec: &SocketSpec, inherited: Option<StdListener>) -> Result<Optio
 
 /// Restricts a host socket to root and the `docker` group. A task socket is accessible to all users
 /// in the container.
-fn set_permissions(spec: &SocketSpec) -> io::Result<()> {
-    if let Some(group) = Group::from_name(DOCKER_GROUP)?
-        && !spec.is_for_tasks
-    {
-        chown(&spec.path, None, Some(group.gid))?;
+fn set_permissions(
+    spec: &SocketSpec,
+    find_group: impl FnOnce(&str) -> nix::Result<Option<Group>>,
+) -> io::Result<()> {
+    if !spec.is_for_tasks {
+        // The lookup fails if `nsswitch.conf` names a directory service that is not running.
+        let result = match find_group(DOCKER_GROUP) {
+            Ok(Some(group)) => chown(&spec.path, None, Some(group.gid)),
+            Ok(None) => Ok(()),
+            Err(error) => Err(error),
+        };
+        if let Err(error) = result {
+            let path = spec.path.display();
+            tracing::warn!(%error, "failed to give the group {DOCKER_GROUP} access to {path}");
+        }
     }
 
     let mode = if spec.is_for_tasks { 0o666 } else { 0o660 };
@@ -296,5 +312,21 @@ impl Handover {
         self.handed_over.cancel();
         client.wait_closed();
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn socket_is_restricted_if_the_group_lookup_fails() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let path = file.path().to_owned();
+        let spec =
+            SocketSpec { path, access: Access::Full, is_for_tasks: false, is_optional: false };
+
+        set_permissions(&spec, |_| Err(nix::errno::Errno::ENOENT)).unwrap();
+        assert_eq!(fs::metadata(&spec.path).unwrap().permissions().mode() & 0o777, 0o660);
     }
 }

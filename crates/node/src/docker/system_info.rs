@@ -18,13 +18,16 @@ const OS_RELEASE: &str = "/etc/os-release";
 /// Collects the system information. Generates the daemon ID on first start.
 pub async fn collect(host: &Host, collect_support: SupportCollector) -> Result<SystemInfo> {
     let root = host.args.state_dir.clone();
-    let loading = tokio::task::spawn_blocking(move || -> io::Result<_> {
+    let loading = tokio::task::spawn_blocking(move || {
         let release = std::fs::read_to_string(OS_RELEASE).unwrap_or_default();
-        let id = load_or_create_id(&root.join(ID_FILE))?;
-        Ok((id, parse_distribution(&release), filesystem_type(&root)))
+        // The ID is only informative, so a full disk or a damaged file must not stop the daemon.
+        let id = load_or_create_id(&root.join(ID_FILE)).unwrap_or_else(|error| {
+            tracing::warn!(%error, "failed to read or write {ID_FILE}; using a temporary ID");
+            format_uuid(rand::random())
+        });
+        (id, parse_distribution(&release), filesystem_type(&root))
     });
-    let (id, distribution, filesystem) =
-        loading.await?.context("failed to read or write daemon ID")?;
+    let (id, distribution, filesystem) = loading.await?;
     let kernel = nix::sys::utsname::uname().context("failed to get kernel release")?;
 
     let args = &host.args;

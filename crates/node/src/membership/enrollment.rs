@@ -253,7 +253,7 @@ impl From<EnrollError> for Status {
             }
             EnrollError::Unreachable { status, port } => Status::failed_precondition(format!(
                 "{}: specify the address of a running manager, as printed by 'swarmctl \
-                 join-token'. If that host has a firewall, open the port there with {}",
+                 cluster join-token'. If that host has a firewall, open the port there with {}",
                 status.message(),
                 swarm_api::firewall::open_port_hint(port)
             )),

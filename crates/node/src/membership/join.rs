@@ -27,7 +27,8 @@ use crate::state::settings::{RequestedAddresses, Settings};
 const CERTIFICATE_VALIDITY: Duration = Duration::from_secs(90 * 24 * 3600);
 /// Timeout for the node to become ready after `join`. Matches Docker.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
-const ALREADY_IN_SWARM: &str = "This node is already part of a swarm. Use \"swarmctl leave\" to \
+const ALREADY_IN_SWARM: &str = "This node is already part of a swarm. \
+                                Use \"swarmctl cluster leave\" to \
                                 leave this swarm and join another one.";
 const JOIN_TIMED_OUT: &str = "Timeout was reached before node joined. The attempt to join the \
                               swarm will continue in the background. Use the \"swarmctl info\" \

@@ -76,7 +76,7 @@ impl Membership {
     async fn leave_locked(&self, locked: &LockedState, force: bool) -> Result<String, Status> {
         if !force {
             let message = "Swarm is encrypted and locked. Unlock it first with \"swarmctl \
-                           unlock\". To leave without the key, use `--force`.";
+                           cluster unlock\". To leave without the key, use `--force`.";
             return Err(Status::failed_precondition(message));
         }
 
@@ -199,8 +199,8 @@ fn leave_error(impact: &QuorumImpact) -> String {
     };
 
     format!(
-        "You are attempting to leave the swarm on a node that is participating as a manager \
-         ({removal}). {effect}"
+        "You are attempting to leave the swarm on a node that is participating as a manager. \
+         {effect} ({removal})"
     )
 }
 

@@ -32,7 +32,7 @@ use tokio_util::task::TaskTracker;
 use tonic::service::Routes;
 
 use crate::address::host::{HostAddresses, lookup_all};
-use crate::address::listen::listen;
+use crate::address::listen::{MissingAddress, listen};
 use crate::address::node::{own_addr, refresh_settings, secondary_addr};
 use crate::docker;
 use crate::engine_service::EngineService;
@@ -66,8 +66,8 @@ const PEER_SERVICES: [&str; 7] = [
 const NOT_A_MANAGER: &str = "This node is not a swarm manager. Worker nodes can't be used to view \
                              or modify cluster state. Please run this command on a manager node or \
                              promote the current node to a manager.";
-const CLONE: &str =
-    "this host is a copy of another node: run 'swarmctl leave' and 'swarmctl join' to use it";
+const CLONE: &str = "this host is a copy of another node: \
+                     run 'swarmctl cluster leave' and 'swarmctl join' to use it";
 const MANAGER_STOPPING: &str = "this node is being demoted to a worker";
 const MANAGER_STARTING: &str = "the manager on this node is starting";
 /// Delay before retrying a failed role change.
@@ -104,7 +104,7 @@ impl Member {
         }
 
         // The daemon must start without its address, so that `doctor` can report that.
-        let listener = bind(&settings, true).await?;
+        let listener = bind(&settings, MissingAddress::Accept).await?;
         let manager_addrs = other_manager_addrs(&settings);
         let member = Self::open(host, identity, settings, listener).await?;
 
@@ -244,6 +244,7 @@ impl Member {
             .add_service(swarm_migration::node::server(self.migration_host()))
             .add_service(swarm_upgrade::node::server(
                 &host.args.state_dir,
+                super::unlock::key_handover(host),
                 agent.session(),
                 host.engine.clone(),
                 self.net().clone(),
@@ -589,13 +590,13 @@ fn explain_start_failure(error: anyhow::Error, host: &Host) -> anyhow::Error {
 
 /// Binds the listener for other nodes.
 pub async fn bind_cluster_port(settings: &Settings) -> Result<TcpListener> {
-    bind(settings, false).await
+    bind(settings, MissingAddress::Reject).await
 }
 
-async fn bind(settings: &Settings, may_be_missing: bool) -> Result<TcpListener> {
+async fn bind(settings: &Settings, missing: MissingAddress) -> Result<TcpListener> {
     let addr = &settings.listen_addr;
     let parsed = addr.parse().with_context(|| format!("invalid listen address {addr}"))?;
-    match listen(parsed, may_be_missing) {
+    match listen(parsed, missing) {
         Err(error) if error.kind() == std::io::ErrorKind::AddrInUse => {
             let holder = crate::address::port::holder(parsed).await;
             let holder = holder.unwrap_or(PortHolder::Process(None));

@@ -3,16 +3,17 @@
 
 use anyhow::{Context, Result};
 use swarm_ca::{CertificateSubject, Identity, StoredIdentity, UnlockKey};
+use swarm_upgrade::node::{UnlockKeyHandover, inherited_unlock_key};
 use tonic::Status;
 
-use crate::host::NO_CLUSTER;
+use crate::host::{Host, NO_CLUSTER};
 use crate::membership::Membership;
 use crate::state::settings::Settings;
 use crate::state::vault::VaultError;
 
 /// Error message returned for every request to a locked manager.
 pub const LOCKED_MESSAGE: &str = "Swarm is encrypted and needs to be unlocked before it can be \
-                                  used. Please use \"swarmctl unlock\" to unlock it.";
+                                  used. Please use \"swarmctl cluster unlock\" to unlock it.";
 const INVALID_KEY: &str = "swarm could not be unlocked: invalid key provided";
 
 /// Membership details that are available while the keys are locked.
@@ -21,6 +22,29 @@ pub struct LockedState {
     /// Subject of the node certificate, which is stored unencrypted.
     pub subject: CertificateSubject,
     pub settings: Settings,
+}
+
+/// Returns the means by which an upgrade passes the unlock key to the next daemon.
+pub(super) fn key_handover(host: &Host) -> UnlockKeyHandover {
+    let state = host.state_dir.clone();
+    UnlockKeyHandover {
+        run_dir: host.args.run_dir.clone(),
+        current_key: Box::new(move || state.vault().unlock_key().map(|key| key.to_string())),
+    }
+}
+
+/// Unlocks the node's files if the previous daemon has left the key for an upgrade.
+pub(super) fn unlock_after_upgrade(host: &Host) {
+    let Some(text) = inherited_unlock_key(&host.args.run_dir) else { return };
+    let Ok(key) = text.parse::<UnlockKey>() else { return };
+
+    // Autolock may have been disabled since the key was saved.
+    let vault = host.state_dir.vault();
+    if vault.is_locked().is_ok_and(|is_locked| is_locked)
+        && let Err(error) = vault.unlock(&key)
+    {
+        tracing::warn!(%error, "failed to unlock the manager with the previous daemon's key");
+    }
 }
 
 impl Membership {

@@ -58,7 +58,7 @@ pub fn run(state: &StateDir, addresses: &AddressOverrides) -> Result<()> {
     };
     let StoredIdentity::Unlocked(identity) = stored else {
         bail!(
-            "this node is locked: start swarmd, unlock it with 'swarmctl unlock', then run \
+            "this node is locked: start swarmd, unlock it with 'swarmctl cluster unlock', then run \
              'swarmctl init --force-new-cluster'"
         );
     };

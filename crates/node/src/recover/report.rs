@@ -22,7 +22,7 @@ const ACCESS_WARNING: &str = "the nodes, clients and join tokens in this state a
     they were removed or rotated later; if so, repeat that after the recovery";
 /// Effect of a recovery on autolock.
 const AUTOLOCK_WARNING: &str = "the manager starts unlocked once, and then requires the unlock key \
-    in this state; run 'swarmctl unlock-key' to display that key before the next restart";
+    in this state; run 'swarmctl cluster unlock-key' to display that key before the next restart";
 
 /// Formats the recovery plan as text.
 pub fn format_plan(

@@ -73,7 +73,7 @@ pub struct Vault {
     secret_names: &'static [&'static str],
     state: Mutex<State>,
     /// Held during each write, and during all steps of a key change. Otherwise a secret could be
-    /// wrapped by a lock key that the change is about to delete, or be reverted by the rewrapping.
+    /// wrapped by a lock key that the change is about to delete, or be undone by the rewrapping.
     write_lock: Mutex<()>,
 }
 
@@ -117,6 +117,11 @@ impl Vault {
             Some(StoredIdentity::Locked(_)) => Err(VaultError::Locked),
             _ => Ok(()),
         }
+    }
+
+    /// Returns the unlock key, if autolock is enabled and the node is unlocked.
+    pub fn unlock_key(&self) -> Option<UnlockKey> {
+        self.state.lock().autolock.as_ref().map(|autolock| autolock.unlock_key.clone())
     }
 
     /// Unlocks the secrets. Returns [`VaultError::InvalidKey`] if `key` is incorrect.

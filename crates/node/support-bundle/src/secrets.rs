@@ -4,8 +4,8 @@ use std::collections::HashSet;
 
 use swarm_agent::assignment::Assignments;
 use swarm_api::{
-    Cluster, Config, NotificationTarget, RegistryAuth, Secret, Service, StackMigration, Task,
-    TaskSpec,
+    Cluster, Config, NotificationTarget, RegistryAuth, Secret, Service, Stack, StackMigration,
+    Task, TaskSpec,
 };
 use swarm_engine::{ContainerSpec, MountKind};
 use swarm_raft_store::View;
@@ -75,6 +75,9 @@ impl SecretValues {
             self.add_task(spec);
         }
 
+        for variables in view.all::<Stack>().filter_map(|stack| stack.variables.as_ref()) {
+            self.add_all(variables.values.values());
+        }
         for spec in view.all::<Secret>().filter_map(|secret| secret.spec.as_ref()) {
             self.add_data(&spec.data);
         }
@@ -98,6 +101,7 @@ impl SecretValues {
             self.add_auth(auth);
         }
 
+        self.add_all(cluster.identity_providers().map(|(_, provider)| &provider.client_secret));
         if let Some(keys) = &cluster.keys {
             self.add_all(keys.registries.values().map(|state| &state.ca_key_pem));
             for target in keys.backup_credentials.values() {
@@ -194,5 +198,37 @@ impl SecretValues {
                 self.values.insert(format!("{line:?}"));
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_api::time::UnixTime;
+    use swarm_api::{Annotations, IdentityProvider, StackVariables};
+    use swarm_raft_store::Store;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn collects_variables_and_client_secrets() {
+        let stack = Stack {
+            id: "s1".into(),
+            annotations: Some(Annotations { name: "shop".into(), ..Annotations::default() }),
+            variables: Some(StackVariables { values: [("A".into(), "password".into())].into() }),
+            ..Stack::default()
+        };
+        let store = Store::standalone();
+        store.transact(UnixTime::EPOCH, |tx| tx.create(stack.clone())).await.unwrap();
+
+        let provider =
+            IdentityProvider { client_secret: "client secret".into(), ..Default::default() };
+        let mut cluster = Cluster::default();
+        let keys = cluster.keys.get_or_insert_default().sign_in.get_or_insert_default();
+        keys.providers.insert("p1".into(), provider);
+
+        let mut values = SecretValues::default();
+        values.add_cluster(&store.view());
+        values.add_cluster_credentials(&cluster);
+        assert_eq!(values.into_sorted(), ["password", "client secret"]);
     }
 }

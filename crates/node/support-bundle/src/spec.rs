@@ -236,6 +236,7 @@ fn container_spec(spec: &ContainerSpec) -> ContainerSpec {
         cgroup: spec.cgroup.clone(),
         pull_policy: spec.pull_policy,
         ipc_mode: spec.ipc_mode,
+        runtime: spec.runtime.clone(),
         ..ContainerSpec::default()
     }
 }

@@ -178,6 +178,7 @@ fn cluster_spec(settings: &ClusterSpec) -> ClusterSpec {
         node_cert_expiry: settings.node_cert_expiry,
         snapshot_interval: settings.snapshot_interval,
         autolock: settings.autolock,
+        inline_encryption: settings.inline_encryption,
         http: settings.http.clone(),
         floating_addresses: settings.floating_addresses.clone(),
         remote_access: settings.remote_access.clone(),

@@ -122,7 +122,7 @@ fn service_span(service: &Service, before: Option<&Service>) -> Option<SpanData>
     let attributes = [
         ("swarm.service.name", service.spec_name().to_owned()),
         ("swarm.service.id", id.clone()),
-        ("container.image.name", image(service.spec.as_ref().and_then(|spec| spec.container()))),
+        ("container.image.name", image(service.container())),
     ];
     Some(params.into_span(name.into(), attributes, Status::Unset))
 }

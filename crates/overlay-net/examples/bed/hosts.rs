@@ -68,6 +68,7 @@ impl Testbed {
             tunnel_command: vec![],
             host_netns: Some(path),
             manage_firewall: true,
+            fast_path: true,
             is_cluster_member: false,
         };
         Ok(Host { ns, net: NodeNet::open(config).await?, run_dir })

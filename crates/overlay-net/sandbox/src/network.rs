@@ -68,6 +68,9 @@ pub struct NetworkRequest {
     pub attachable: bool,
     /// Reserved addresses by name.
     pub reserved: BTreeMap<String, String>,
+    /// The requested subnets, each with its requested gateway or an empty string.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub subnets: BTreeMap<String, String>,
     /// Options for the IPAM driver. Docker's default driver does not interpret them either.
     pub ipam_options: BTreeMap<String, String>,
     /// Name of the configuration that the network was created from, or empty.

@@ -128,6 +128,9 @@ impl Sandboxes {
 
     async fn open_net(&self) -> Result<NodeNet> {
         let net = (self.inner.open_net)().await.map_err(SandboxError::NetUnavailable)?;
+        if self.network_defaults().allows_host_alias() {
+            net.enable_host_alias().await;
+        }
 
         for (id, attachment) in net.attachments().await {
             if let Some(network_id) = attachment.network_id.strip_prefix(NODE_LOCAL_PREFIX)

@@ -121,8 +121,7 @@ impl Forwarding {
 /// that must take effect.
 pub(super) fn allow(table: &Table, forwarding: &Forwarding) -> Option<Action> {
     if table.backend == Backend::Ip6 && !forwarding.has_ipv6_egress {
-        let is_in_zone = false;
-        return remove(table, is_in_zone);
+        return remove_chains(table);
     }
 
     let packets = forwarding.packets();
@@ -191,6 +190,10 @@ pub(super) fn remove(table: &Table, is_in_zone: bool) -> Option<Action> {
     if table.name == FIREWALLD_TABLE {
         return if is_in_zone { Some(Action::LeaveZone) } else { None };
     }
+    remove_chains(table)
+}
+
+fn remove_chains(table: &Table) -> Option<Action> {
     if !table.chains.contains_key(FORWARD_CHAIN) {
         return None;
     }

@@ -66,7 +66,7 @@ pub(super) struct Election {
 
 #[derive(Debug)]
 enum State {
-    Standby { heard_at: Instant, probes: u8 },
+    Listening { heard_at: Instant, probes: u8 },
     Holder(Holder),
 }
 
@@ -81,7 +81,8 @@ struct Holder {
 impl Election {
     /// Creates the election for the interface with address `mac`. `random` is any number.
     pub fn new(mac: Mac, is_holder: bool, random: u8, now: Instant) -> Self {
-        let state = if is_holder { State::Holder(Holder::default()) } else { State::standby(now) };
+        let state =
+            if is_holder { State::Holder(Holder::default()) } else { State::listening(now) };
         Self { mac, required_probes: MIN_PROBES + random % PROBE_SPREAD, state }
     }
 
@@ -92,7 +93,7 @@ impl Election {
     /// Forgets the probes that got no response.
     pub fn restart_probing(&mut self, now: Instant) {
         if !self.is_holder() {
-            self.state = State::standby(now);
+            self.state = State::listening(now);
         }
     }
 
@@ -105,21 +106,21 @@ impl Election {
             State::Holder(holder) => {
                 let action = holder.step(self.mac, claimants, rules, now);
                 if action == Action::Release {
-                    self.state = State::standby(now);
+                    self.state = State::listening(now);
                 }
                 action
             }
-            State::Standby { .. } if is_claimed || rules.eligibility != Eligibility::Acquire => {
-                self.state = State::standby(now);
+            State::Listening { .. } if is_claimed || rules.eligibility != Eligibility::Acquire => {
+                self.state = State::listening(now);
                 Action::Wait
             }
-            State::Standby { heard_at, .. } if now - *heard_at < SILENCE => Action::Wait,
+            State::Listening { heard_at, .. } if now - *heard_at < SILENCE => Action::Wait,
             // Counting probes instead of time keeps a node that was stalled from taking over.
-            State::Standby { probes, .. } if *probes < self.required_probes => {
+            State::Listening { probes, .. } if *probes < self.required_probes => {
                 *probes += 1;
                 Action::Probe
             }
-            State::Standby { .. } => {
+            State::Listening { .. } => {
                 self.state = State::Holder(Holder::default());
                 Action::Acquire
             }
@@ -128,8 +129,8 @@ impl Election {
 }
 
 impl State {
-    fn standby(now: Instant) -> Self {
-        Self::Standby { heard_at: now, probes: 0 }
+    fn listening(now: Instant) -> Self {
+        Self::Listening { heard_at: now, probes: 0 }
     }
 }
 

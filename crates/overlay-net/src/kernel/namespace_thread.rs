@@ -91,7 +91,7 @@ impl ThreadPool {
     }
 }
 
-/// Reverts the changes that a job has made to the calling thread.
+/// Undoes the changes that a job has made to the calling thread.
 fn reset_thread(signal_mask: &SigSet) -> io::Result<()> {
     setns(File::open(PROCESS_NETNS)?, CloneFlags::CLONE_NEWNET)?;
     signal_mask.thread_set_mask()?;

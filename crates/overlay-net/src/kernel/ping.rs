@@ -14,6 +14,9 @@ use crate::probe_retry::{BATCH_INTERVAL, BATCH_SIZE, Retry};
 /// ICMP echo request (RFC 792): type 8, code 0, and sequence number 1 in the last two bytes. The
 /// kernel sets the checksum and the identifier.
 const ECHO_REQUEST: [u8; 8] = [8, 0, 0, 0, 0, 0, 0, 1];
+const IP_HEADER_LEN: u32 = 20;
+/// Size in bytes of the IP packet of a request without data.
+pub(crate) const MIN_PING_SIZE: u32 = IP_HEADER_LEN + ECHO_REQUEST.len() as u32;
 
 /// Returns the addresses that do not respond to several requests. Returns early once all have
 /// responded.
@@ -26,6 +29,18 @@ pub fn find_unreachable_from(
     source: Ipv4Addr,
     addresses: &[Ipv4Addr],
 ) -> io::Result<BTreeSet<Ipv4Addr>> {
+    find_unreachable_with_size(source, addresses, MIN_PING_SIZE)
+}
+
+/// Like [`find_unreachable_from`], with IP packets of `size` bytes, at least [`MIN_PING_SIZE`].
+pub(crate) fn find_unreachable_with_size(
+    source: Ipv4Addr,
+    addresses: &[Ipv4Addr],
+    size: u32,
+) -> io::Result<BTreeSet<Ipv4Addr>> {
+    let mut request = ECHO_REQUEST.to_vec();
+    request.resize((size - IP_HEADER_LEN) as usize, 0);
+
     let socket = socket(
         AddressFamily::Inet,
         SockType::Datagram,
@@ -39,7 +54,7 @@ pub fn find_unreachable_from(
     socket.set_write_timeout(Some(BATCH_INTERVAL))?;
 
     let pending = addresses.iter().map(|address| (*address, None)).collect();
-    let mut ping = Ping { socket, pending, retry: Retry::default() };
+    let mut ping = Ping { socket, request, pending, retry: Retry::default() };
     while !ping.pending.is_empty() && ping.retry.next_attempt() {
         let addresses: Vec<Ipv4Addr> = ping.pending.keys().copied().collect();
         for batch in addresses.chunks(BATCH_SIZE) {
@@ -56,6 +71,7 @@ pub fn find_unreachable_from(
 
 struct Ping {
     socket: UdpSocket,
+    request: Vec<u8>,
     /// The addresses that have not responded, each with the time of its first request.
     pending: BTreeMap<Ipv4Addr, Option<Instant>>,
     retry: Retry,
@@ -67,7 +83,7 @@ impl Ping {
         sent_at.get_or_insert_with(Instant::now);
         // Treat send errors as a missing response.
         let no_port = 0;
-        let _ = self.socket.send_to(&ECHO_REQUEST, (address, no_port));
+        let _ = self.socket.send_to(&self.request, (address, no_port));
     }
 
     /// Receives responses until none is missing or `timeout` expires.

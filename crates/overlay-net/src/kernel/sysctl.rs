@@ -169,6 +169,34 @@ pub(crate) fn trunk_link_settings(link: &str) -> Vec<Setting> {
     vec![required(format!("ipv4/conf/{link}/rp_filter"), "0")]
 }
 
+/// Returns the settings for the network's end of an uplink that has the host alias. The host sends
+/// its ARP requests and ICMP errors from the alias, because `route_localnet` lets it select a
+/// host-scoped source. The default bridge's namespace has the same address as its gateway, and would
+/// drop those packets as spoofed.
+pub(crate) fn host_alias_settings(link: &str) -> Vec<Setting> {
+    vec![required(format!("ipv4/conf/{link}/accept_local"), "1")]
+}
+
+/// Returns the settings for an end of the fast path's veth pair, which must not send IPv6 packets.
+pub(crate) fn shortcut_settings(link: &str) -> Vec<Setting> {
+    vec![optional(format!("ipv6/conf/{link}/disable_ipv6"), "1")]
+}
+
+/// Returns the settings for a network's namespace in which conntrack sees only a few packets of a
+/// connection, because the flow cache forwards the others.
+pub(crate) fn flow_cache_settings() -> Vec<Setting> {
+    vec![
+        // Conntrack may have missed the last acknowledgment, and would then end an idle connection
+        // after five minutes. A shorter idle timeout of a service still applies.
+        required("netfilter/nf_conntrack_tcp_timeout_unacknowledged", "432000"),
+        required("netfilter/nf_conntrack_tcp_timeout_max_retrans", "432000"),
+        // Its sequence numbers are too old to judge a reset by. The container still does that.
+        required("netfilter/nf_conntrack_tcp_ignore_invalid_rst", "1"),
+        // A damaged packet would skip NAT, and the cache would repeat that for the intact ones.
+        required("netfilter/nf_conntrack_checksum", "0"),
+    ]
+}
+
 /// Returns the settings for a gateway and its `link` to a placeholder.
 pub(crate) fn gateway_link_settings(link: &str) -> Vec<Setting> {
     vec![

@@ -208,6 +208,10 @@ impl Batch {
                 data.attribute(NFTA_CT_TIMEOUT_L4PROTO, &[libc::IPPROTO_TCP as u8]);
                 data.nested(NFTA_CT_TIMEOUT_DATA, |policy| {
                     policy.be32(CTA_TIMEOUT_TCP_ESTABLISHED, seconds);
+                    // Conntrack misses the acknowledgments that the flow cache forwards. The object
+                    // would otherwise keep the namespace's settings from the time of its creation.
+                    policy.be32(CTA_TIMEOUT_TCP_RETRANS, seconds);
+                    policy.be32(CTA_TIMEOUT_TCP_UNACK, seconds);
                 });
             });
         });

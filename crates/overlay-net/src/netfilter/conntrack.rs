@@ -27,6 +27,8 @@ const IPV4: u8 = libc::NFPROTO_IPV4 as u8;
 const ANY_FAMILY: u8 = libc::NFPROTO_UNSPEC as u8;
 /// Sequence number of a deletion, which differs from that of the preceding dump.
 const DELETE_SEQUENCE: u32 = SINGLE_REQUEST + 1;
+/// Number of addresses above which one dump is cheaper than two flushes for each.
+const MAX_FLUSHED_ADDRESSES: usize = 16;
 
 /// One direction of a flow. By default, IPv6 addresses are represented by their embedded IPv4
 /// address. The ports are 0 for a protocol that has none.
@@ -136,6 +138,55 @@ impl ConntrackTable {
         let task = move || delete_matching(&socket.lock(), family, &is_stale);
         spawn_blocking(task).await?.context(|| "delete conntrack entries".to_owned())
     }
+}
+
+/// The flows of one network's containers.
+#[derive(Clone, Debug)]
+pub(crate) struct ContainerFlows {
+    pub table: ConntrackTable,
+    pub has_ipv6: bool,
+}
+
+impl ContainerFlows {
+    /// Deletes the flows whose client or server is one of `addresses`.
+    ///
+    /// All namespaces share one hash table. A dump locks each of its buckets, even with a filter,
+    /// which takes 10 ms for 262,144 buckets. A flush skips the empty ones and takes 0.2 ms.
+    pub async fn delete(&self, addresses: Vec<Ipv4Addr>) -> Result<()> {
+        let socket = Arc::clone(&self.table.0);
+        // A filter cannot match the IPv4 address that is embedded in an IPv6 address.
+        let can_flush = !self.has_ipv6 && addresses.len() <= MAX_FLUSHED_ADDRESSES;
+
+        let task = move || {
+            let socket = socket.lock();
+            // Older kernels have no filter for a flush, and reject its incomplete tuple.
+            if can_flush && addresses.iter().all(|address| flush(&socket, *address).is_ok()) {
+                return Ok(());
+            }
+            let is_stale = |flow: &Flow| addresses.iter().any(|address| flow.involves(*address));
+            delete_matching(&socket, ANY_FAMILY, is_stale).map(drop)
+        };
+        spawn_blocking(task).await?.context(|| "delete conntrack entries".to_owned())
+    }
+}
+
+/// Makes the kernel delete the IPv4 flows, in all zones, that [involve](Flow::involves) `address`.
+fn flush(socket: &Socket, address: Ipv4Addr) -> io::Result<()> {
+    for (direction, flags) in
+        [(CTA_TUPLE_ORIG, CTA_FILTER_ORIG_FLAGS), (CTA_TUPLE_REPLY, CTA_FILTER_REPLY_FLAGS)]
+    {
+        let mut request = Buffer::default();
+        request.netfilter_message(DELETE_FLOW, NLM_F_ACK, DELETE_SEQUENCE, IPV4, |body| {
+            body.nested(direction, |tuple| {
+                tuple.nested(CTA_TUPLE_IP, |ip| ip.attribute(CTA_IP_V4_SRC, &address.octets()));
+            });
+            body.nested(CTA_FILTER, |filter| {
+                filter.attribute(flags, &CTA_FILTER_F_CTA_IP_SRC.to_ne_bytes());
+            });
+        });
+        socket.query(&request, DELETE_SEQUENCE)?;
+    }
+    Ok(())
 }
 
 /// Passes each IPv4 and IPv6 flow in the namespace of `socket` to `callback`. Blocks the thread.

@@ -57,6 +57,11 @@ impl Rule {
         self.meta(libc::NFT_META_IIFNAME).equals(prefix.as_bytes())
     }
 
+    /// Matches packets received on an interface without the given name prefix.
+    pub fn iifname_prefix_is_not(self, prefix: &str) -> Self {
+        self.meta(libc::NFT_META_IIFNAME).not_equals(prefix.as_bytes())
+    }
+
     /// Matches packets received on an interface of a kind, such as `bridge`.
     pub fn iifkind(self, kind: &str) -> Self {
         self.meta(NFT_META_IIFKIND).equals(&pad_ifname(kind))

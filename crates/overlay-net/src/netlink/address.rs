@@ -9,9 +9,11 @@ use tokio::net::UdpSocket;
 
 use super::message::{Buffer, SINGLE_REQUEST, Socket, find_attribute};
 use super::watch::{self, Groups};
+use crate::host_alias;
 
 // Layout of `struct ifaddrmsg`.
 const FLAGS_OFFSET: usize = 2;
+const SCOPE_OFFSET: usize = 3;
 const INDEX_OFFSET: usize = 4;
 const HEADER_LEN: usize = 8;
 
@@ -22,7 +24,8 @@ pub struct LinkAddress {
     pub link: u32,
     pub address: IpAddr,
     /// Whether the address can identify the host. That excludes those that are not usable yet,
-    /// IPv6 privacy addresses, and deprecated ones, such as the cluster's floating address.
+    /// IPv6 privacy addresses, and deprecated ones, such as the cluster's floating address. It also
+    /// excludes the 172.17.0.1 that every node has for its containers.
     pub is_stable: bool,
 }
 
@@ -53,10 +56,11 @@ fn parse(body: &[u8]) -> Option<LinkAddress> {
     // For IPv4, the bit of `IFA_F_TEMPORARY` only marks a second address in the same subnet.
     let temporary = if address.is_ipv6() { libc::IFA_F_TEMPORARY } else { 0 };
     let unstable = temporary | libc::IFA_F_DEPRECATED | libc::IFA_F_TENTATIVE;
+    let is_alias = address == host_alias::ADDRESS && header[SCOPE_OFFSET] == libc::RT_SCOPE_HOST;
     Some(LinkAddress {
         link: u32::from_ne_bytes(header[INDEX_OFFSET..].try_into().ok()?),
         address,
-        is_stable: u32::from(header[FLAGS_OFFSET]) & unstable == 0,
+        is_stable: u32::from(header[FLAGS_OFFSET]) & unstable == 0 && !is_alias,
     })
 }
 

@@ -19,7 +19,7 @@ use netlink_packet_core::{
     NLM_F_ACK, NLM_F_CREATE, NLM_F_EXCL, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload,
 };
 use netlink_packet_route::RouteNetlinkMessage;
-use netlink_packet_route::address::{AddressAttribute, AddressFlags, AddressMessage};
+use netlink_packet_route::address::{AddressAttribute, AddressFlags, AddressMessage, AddressScope};
 use netlink_packet_route::link::{
     InfoData, InfoKind, InfoVeth, InfoVxlan, LinkAttribute, LinkFlags, LinkInfo, LinkMessage, State,
 };
@@ -302,8 +302,28 @@ impl Links {
 
     /// Adds an address to a link without a prefix route. Returns whether the address was missing.
     pub(crate) async fn ensure_address(&self, link: u32, address: Ipv4Addr) -> Result<bool> {
+        self.ensure_address_in_scope(link, address, AddressScope::Universe).await
+    }
+
+    /// Like [`Links::ensure_address`], but the kernel selects the address as a source only for
+    /// on-link destinations, and only if the link has `route_localnet`.
+    pub(crate) async fn ensure_host_scoped_address(
+        &self,
+        link: u32,
+        address: Ipv4Addr,
+    ) -> Result<bool> {
+        self.ensure_address_in_scope(link, address, AddressScope::Host).await
+    }
+
+    async fn ensure_address_in_scope(
+        &self,
+        link: u32,
+        address: Ipv4Addr,
+        scope: AddressScope,
+    ) -> Result<bool> {
         let mut request =
             self.handle.address().add(link, IpAddr::V4(address), IPV4_HOST_PREFIX_LEN);
+        request.message_mut().header.scope = scope;
         let flags = AddressAttribute::Flags(AddressFlags::Noprefixroute);
         request.message_mut().attributes.push(flags);
         match request.execute().await.context(|| format!("add address {address}/32")) {

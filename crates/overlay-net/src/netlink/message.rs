@@ -196,6 +196,14 @@ impl Socket {
         Ok(Self(socket))
     }
 
+    /// Opens a socket for the IPsec configuration, a protocol that [`SockProtocol`] lacks.
+    pub fn open_xfrm_in_current_ns() -> io::Result<Self> {
+        use rustix::net::{AddressFamily, SocketFlags, SocketType, netlink, socket_with};
+
+        let (family, protocol) = (AddressFamily::NETLINK, Some(netlink::XFRM));
+        Ok(Self(socket_with(family, SocketType::RAW, SocketFlags::CLOEXEC, protocol)?))
+    }
+
     pub fn send(&self, messages: &Buffer) -> io::Result<()> {
         send(self.0.as_raw_fd(), messages.bytes(), MsgFlags::empty())?;
         Ok(())

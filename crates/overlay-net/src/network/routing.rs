@@ -160,6 +160,8 @@ impl Network {
             }
         }
         removed_addresses.extend(stale_routes.iter().map(Ipv4Net::addr));
+        removed_addresses.sort_unstable();
+        removed_addresses.dedup();
         self.delete_flows(removed_addresses).await?;
         self.delete_unanswered_flows(unreachable).await?;
 

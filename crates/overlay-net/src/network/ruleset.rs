@@ -10,7 +10,7 @@ use crate::policy::PolicyRules;
 use crate::record::{BoundPort, NetworkRecord};
 use crate::rules::network::{Backends, BaseConfig, Frontend, NetworkRules};
 use crate::table::{IngressPort, NODE_LOCAL_PREFIX, NetworkTable, Protocol, Vip};
-use crate::uplink;
+use crate::{host_alias, uplink};
 
 /// Node-wide inputs to a network's rules.
 pub(crate) struct NodeRuleInputs<'a> {
@@ -49,6 +49,7 @@ pub(crate) fn ruleset(
         ingress_trunk: record.ingress.then(|| naming::vxlan(record.vni)),
         isolated_range: table.isolated_range,
         gateway_dnat,
+        host_alias_source: record.has_host_alias.then(|| host_alias::source(record.slot)),
     };
 
     let mut services: BTreeMap<_, _> = table.vips.iter().map(vip_service).collect();

@@ -111,6 +111,14 @@ impl Underlay {
         Ok(cache.interfaces.clone())
     }
 
+    /// Returns the link with the data-path address, unless it is a loopback address.
+    pub async fn data_path_link(&self, links: &Links) -> Result<Option<Link>> {
+        let mut cache = self.cache.lock().await;
+        self.refresh(links, &mut cache).await?;
+        let index = cache.interfaces.data_path.as_ref().map(|interface| interface.index);
+        Ok(cache.links.iter().find(|link| Some(link.index) == index).cloned())
+    }
+
     /// Returns the MTU of the path to external networks if it is below `mtu`, the network's MTU,
     /// and must therefore limit the containers. There is no limit for a network that has an
     /// explicit MTU or is internal. Nor is there one for an overlay network with jumbo frames,

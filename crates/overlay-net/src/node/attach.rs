@@ -78,7 +78,7 @@ impl NodeNet {
         // If the network has been removed, its links no longer exist.
         if let Ok(network) = state.network_mut(&attachment.network_id) {
             network.record_detached(address);
-            network.conntrack.delete(move |flow| flow.involves(address)).await?;
+            network.container_flows().delete(vec![address]).await?;
             network.links.delete(&naming::veth(&attachment.network_id, id)).await?;
         }
         if let Some(sandbox) = state.sandboxes.get(id) {

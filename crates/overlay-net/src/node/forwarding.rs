@@ -76,7 +76,8 @@ impl NodeNet {
 
     /// Reads the host's bridges again. The caller must then commit the host rules.
     pub(super) async fn update_lan_bridges(&self, state: &mut State) -> Result<()> {
-        if !state.forwarding.restricted().is_empty() {
+        let has_host_alias = state.networks.values().any(|network| network.record.has_host_alias);
+        if has_host_alias || !state.forwarding.restricted().is_empty() {
             state.forwarding.lan_bridges = lan_bridges(&self.inner.host.links.list().await?);
         }
         Ok(())

@@ -10,13 +10,13 @@ use std::time::Duration;
 
 use ipnet::Ipv4Net;
 
-use super::NodeNet;
+use super::{NodeNet, State};
 use crate::error::{Context, Result};
 use crate::naming::UPLINK_PREFIX;
 use crate::netlink::link::HostRoute;
 use crate::netlink::watch::Groups;
 use crate::netlink::{address, link};
-use crate::uplink;
+use crate::{host_alias, uplink};
 
 /// Lifetime of the cached routes, unless the kernel notifies a change.
 const MAX_ROUTES_AGE: Duration = Duration::from_secs(60);
@@ -44,6 +44,10 @@ impl NodeNet {
         // The netlink connection is shared, and the kernel serves only one dump request at a time
         // on it.
         let mut state = self.inner.state.lock().await;
+        self.cached_routes(&mut state).await
+    }
+
+    async fn cached_routes(&self, state: &mut State) -> Result<Vec<Ipv4Net>> {
         let (watch, subnets) = &mut state.host_routes;
         if !watch.is_current(MAX_ROUTES_AGE) {
             watch.begin_read(self.inner.host.links.ns(), Groups::HOST).await?;
@@ -86,7 +90,28 @@ impl NodeNet {
     /// Returns the address that the network's containers use to reach the host.
     pub async fn host_address(&self, network_id: &str) -> Result<Ipv4Addr> {
         let state = self.inner.state.lock().await;
-        Ok(uplink::host_end(state.network(network_id)?.record.slot))
+        let record = &state.network(network_id)?.record;
+        Ok(if record.has_host_alias { host_alias::ADDRESS } else { uplink::host_end(record.slot) })
+    }
+
+    /// Makes the host reachable at 172.17.0.1 from the networks that are applied from now on, for as
+    /// long as no other machine can have that address.
+    pub async fn enable_host_alias(&self) {
+        self.inner.state.lock().await.is_host_alias_enabled = true;
+    }
+
+    /// Returns 172.17.0.1 if the containers of a network that is applied now reach the host there.
+    pub async fn host_alias(&self) -> Result<Option<Ipv4Addr>> {
+        let mut state = self.inner.state.lock().await;
+        Ok(self.can_use_host_alias(&mut state).await?.then_some(host_alias::ADDRESS))
+    }
+
+    pub(super) async fn can_use_host_alias(&self, state: &mut State) -> Result<bool> {
+        if !state.is_host_alias_enabled {
+            return Ok(false);
+        }
+        let routes = self.cached_routes(state).await?;
+        host_alias::is_available(&self.inner.host.links, &routes).await
     }
 
     /// Returns the data-path address if it is no longer assigned to the host.

@@ -31,6 +31,8 @@ impl NodeNet {
         state: &mut State,
         changes: &mut Changes,
     ) -> Result<()> {
+        // The fast path bypasses these rules, so it must not keep a peer that they remove.
+        self.update_fast_path(state).await;
         self.update_forwarding(state).await?;
 
         let relays = state.relayed_ports();
@@ -151,6 +153,7 @@ impl State {
             lan_bridges: self.forwarding.lan_bridges(),
             rejected_ipv6_ports: self.occupied_relays.clone(),
             gateways: self.reachable_gateway_aliases(),
+            has_host_alias: self.networks.values().any(|network| network.record.has_host_alias),
             ..HostRules::default()
         };
 

@@ -136,6 +136,7 @@ impl NodeNet {
             mtu: network.record.mtu,
             node_address: table.node_address,
             targets: table.peers.iter().map(probe_target).collect(),
+            shortcut: state.fast_path.peers(network_id),
             spoof_ports: [vxlan_port, encrypted_port(vxlan_port)],
         };
 

@@ -18,6 +18,7 @@ use crate::error::{NetError, Result};
 use crate::id_layout::{self, IdLayout, UsernsConfig};
 use crate::kernel::netns::NetNs;
 use crate::kernel::user_namespace::NewUserns;
+use crate::rules::sandbox::QueryRedirect;
 
 /// Maximum number of namespaces that wait for a sandbox.
 pub(super) const MAX_SPARES: usize = 4;
@@ -47,32 +48,39 @@ type Spares = VecDeque<(Instant, NewNamespace)>;
 /// Source of new namespaces. Creates one at a time, because creating a user namespace changes
 /// process-wide state.
 #[derive(Clone, Debug, Default)]
-pub(super) struct NamespaceFactory(Arc<Mutex<Spares>>);
+pub(super) struct NamespaceFactory {
+    spares: Arc<Mutex<Spares>>,
+    redirect: QueryRedirect,
+}
 
 impl NamespaceFactory {
+    pub fn new(redirect: QueryRedirect) -> Self {
+        Self { spares: Arc::default(), redirect }
+    }
+
     /// Returns a namespace that is owned by a new user namespace if `userns` is set, and by the
     /// host otherwise.
     pub async fn create(&self, userns: Option<NewUserns>) -> Result<NewNamespace> {
-        let mut spares = Arc::clone(&self.0).lock_owned().await;
+        let mut spares = Arc::clone(&self.spares).lock_owned().await;
         if userns.is_none()
             && let Some((_, spare)) = spares.pop_front()
         {
             return Ok(spare);
         }
 
-        let (namespace, _guard) = create_namespace(spares, userns).await?;
+        let (namespace, _guard) = create_namespace(spares, userns, self.redirect).await?;
         Ok(namespace)
     }
 
     /// Adds a spare namespace unless the limit is reached, and returns its expiry time.
     pub async fn add_spare(&self) -> Result<Option<Instant>> {
-        let spares = Arc::clone(&self.0).lock_owned().await;
+        let spares = Arc::clone(&self.spares).lock_owned().await;
         if spares.len() >= MAX_SPARES {
             return Ok(None);
         }
 
         let userns = None;
-        let (namespace, mut spares) = create_namespace(spares, userns).await?;
+        let (namespace, mut spares) = create_namespace(spares, userns, self.redirect).await?;
         let expiry = Instant::now() + SPARE_LIFETIME;
         spares.push_back((expiry, namespace));
         Ok(Some(expiry))
@@ -80,12 +88,12 @@ impl NamespaceFactory {
 
     /// Destroys the spare namespaces that have expired at `now`.
     pub async fn expire(&self, now: Instant) {
-        self.0.lock().await.retain(|(expiry, _)| *expiry > now);
+        self.spares.lock().await.retain(|(expiry, _)| *expiry > now);
     }
 
     #[cfg(test)]
     pub async fn spare_count(&self) -> usize {
-        self.0.lock().await.len()
+        self.spares.lock().await.len()
     }
 }
 
@@ -94,8 +102,9 @@ impl NamespaceFactory {
 async fn create_namespace(
     guard: OwnedMutexGuard<Spares>,
     userns: Option<NewUserns>,
+    redirect: QueryRedirect,
 ) -> Result<(NewNamespace, OwnedMutexGuard<Spares>)> {
-    let configure = move || configure_namespace().map(|sockets| (sockets, guard));
+    let configure = move || configure_namespace(redirect).map(|sockets| (sockets, guard));
     let (ns, (resolver_sockets, guard)) = NetNs::create_with(userns, configure).await?;
     Ok((NewNamespace { ns, resolver_sockets }, guard))
 }

@@ -23,7 +23,7 @@ use crate::policy::network::{NetworkInputs, Task};
 use crate::policy::table::{Member, NodeServices, Policies, PolicyTable, ServiceTasks};
 use crate::record::{NetworkRecord, RecordStore, SandboxRecord};
 use crate::table::NetworkTable;
-use crate::uplink;
+use crate::{host_alias, uplink};
 
 /// The last [`PolicyTable`], with the policies that were kept from earlier ones.
 #[derive(Debug, Default)]
@@ -238,14 +238,15 @@ impl State {
         }
 
         if !newly_confined.is_empty() {
-            let unconfined_source = uplink::network_end(network.record.slot);
+            let slot = network.record.slot;
+            let unconfined_sources = [uplink::network_end(slot), host_alias::source(slot)];
             let is_routed = network.record.uplink.egress == Egress::Routed;
             let subnets: Vec<Ipv4Net> = network.record.subnets().collect();
             let is_earlier = move |flow: &Flow| {
                 let is_untranslated = flow.reply.destination == flow.original.source;
                 let is_external = !subnets.iter().any(|subnet| subnet.contains(&flow.reply.source));
                 newly_confined.contains(&flow.client)
-                    && (flow.reply.destination == unconfined_source
+                    && (unconfined_sources.contains(&flow.reply.destination)
                         || (is_routed && is_untranslated && is_external))
             };
             network.conntrack.delete(is_earlier).await?;

@@ -49,7 +49,7 @@ impl Repair {
 }
 
 impl NodeNet {
-    /// Reverts external modifications to this node's networks, containers and rules. Returns an
+    /// Undoes external modifications to this node's networks, containers and rules. Returns an
     /// entry for each resource that needed repair. Networks that have not been applied since
     /// startup are skipped.
     pub async fn repair(&self) -> Vec<Repair> {
@@ -140,6 +140,12 @@ impl NodeNet {
         for path in state.network(id)?.restore_sysctls().await? {
             changes.record(ObjectKind::Sysctl, path);
         }
+
+        let State { fast_path, networks, .. } = &mut *state;
+        if let Some(network) = networks.get(id) {
+            fast_path.forget_if_broken(&self.inner.host, network).await;
+        }
+        self.update_fast_path(&mut state).await;
 
         let network = state.network_mut(id)?;
         network.snapshot_rules().await?;

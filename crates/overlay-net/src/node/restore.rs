@@ -17,6 +17,7 @@ use super::sandbox::MAX_CONCURRENT_DELETIONS;
 use super::{Inner, NetConfig, NodeNet, SandboxState, State};
 use crate::change::Changes;
 use crate::error::Result;
+use crate::fast_path::FastPath;
 use crate::firewall::HostFirewall;
 use crate::kernel::netns;
 use crate::kernel::netns::NetNs;
@@ -27,6 +28,7 @@ use crate::netlink::watch::Watch;
 use crate::network::underlay::Underlay;
 use crate::network::{Host, Network};
 use crate::record::{BoundPort, IngressRecord, RecordStore};
+use crate::rules::sandbox::QueryRedirect;
 use crate::tunnel::{Launcher, LocalEndpoint, Tunnel};
 
 impl NodeNet {
@@ -68,11 +70,13 @@ impl NodeNet {
             peer_claims: records.load_peer_claims().await.into_iter().collect(),
             policy: PolicyState::restore(&records, config.is_cluster_member).await?,
             forwarding: Forwarding::new(records.load_forwarding().await?, config.manage_firewall),
+            fast_path: FastPath::new(config.fast_path),
             conntrack: ConntrackTable::open(&host_ns).await?,
             nftables: Nftables::open(&host_ns).await?,
             committed_rules: None,
             watch: Watch::default(),
             host_routes: Default::default(),
+            is_host_alias_enabled: false,
         };
 
         let zone_marker = records.firewall_zone_marker();
@@ -90,6 +94,7 @@ impl NodeNet {
 
         let underlay = Underlay::open(&links, address).await?;
         let endpoint = LocalEndpoint { address, vxlan_port: config.vxlan_port };
+        let redirect = if config.fast_path { QueryRedirect::Program } else { QueryRedirect::Nat };
         let inner = Inner {
             host: Host::new(links, endpoint),
             records,
@@ -99,7 +104,7 @@ impl NodeNet {
             firewall: Mutex::new(firewall),
             deletion_tasks: TaskTracker::new(),
             deletion_slots: Semaphore::new(MAX_CONCURRENT_DELETIONS),
-            namespaces: NamespaceFactory::default(),
+            namespaces: NamespaceFactory::new(redirect),
             resolver_sockets: parking_lot::Mutex::default(),
             socket_holders: SocketHolders::default(),
             port_owners_changed: Notify::new(),

@@ -25,7 +25,7 @@ use crate::id_layout::UsernsConfig;
 use crate::kernel::netns::{self, NetNs};
 use crate::link_options::InterfaceName;
 use crate::naming;
-use crate::netfilter::conntrack::ConntrackTable;
+use crate::netfilter::conntrack::ContainerFlows;
 use crate::netlink::link::{Link, Links};
 use crate::network::LocalEndpointLink;
 use crate::network::veth::VethLink;
@@ -69,9 +69,9 @@ impl NodeNet {
     }
 
     /// Creates a container's network namespace with `lo` and one link per attachment (`eth0`,
-    /// `eth1`, …). The default route and host ports use the ingress network if attached, and
-    /// otherwise the first non-internal network with the highest gateway priority. The networks
-    /// must already be applied.
+    /// `eth1`, …). The default route and host ports use the ingress network, unless its
+    /// attachment is missing or `dynamic`, and otherwise the first non-internal network with the
+    /// highest gateway priority. The networks must already be applied.
     ///
     /// If the sandbox exists, it is verified, repaired and updated to match the attachments.
     pub async fn ensure_sandbox(&self, id: &str, config: SandboxConfig) -> Result<Sandbox> {
@@ -234,6 +234,15 @@ impl NodeNet {
 
         self.restrict_sandbox(state, id).await?;
 
+        // The ingress network's rules control whether the container may open outbound connections.
+        // The container may be running, so the rules must precede the link.
+        let mut changes = Changes::default();
+        if let Some(ingress) = state.ingress_network_id()
+            && state.sandbox_mut(id)?.record.is_attached_to(&ingress)
+        {
+            state.set_network_rules(&ingress, &mut changes).await?;
+        }
+
         let mut created = Vec::new();
         for veth in state.veths(id)? {
             let router = &state.network(&veth.network.id)?.links;
@@ -252,11 +261,8 @@ impl NodeNet {
         sandbox.ns = Some(ns);
         let record = sandbox.record.clone();
 
-        let mut networks: BTreeSet<_> =
+        let networks: BTreeSet<_> =
             record.ports.iter().map(|port| port.network_id.clone()).collect();
-        // The ingress network's rules control whether the container may open outbound connections.
-        networks.extend(state.ingress_network_id().filter(|id| record.is_attached_to(id)));
-        let mut changes = Changes::default();
         for network in networks {
             state.set_network_rules(&network, &mut changes).await?;
         }
@@ -365,7 +371,7 @@ impl NodeNet {
                 }
                 attachments.push((
                     network.links.clone(),
-                    network.conntrack.clone(),
+                    network.container_flows(),
                     attachment.clone(),
                 ));
             }
@@ -400,7 +406,7 @@ impl NodeNet {
     async fn delete_sandbox_resources(
         &self,
         id: &str,
-        attachments: Vec<(Links, ConntrackTable, Attachment)>,
+        attachments: Vec<(Links, ContainerFlows, Attachment)>,
     ) -> Result<()> {
         for (links, flows, attachment) in attachments {
             let network = &attachment.network_id;
@@ -411,7 +417,7 @@ impl NodeNet {
             let is_reused = self.inner.state.lock().await.address_owner(network, address).is_some();
             if !is_reused {
                 let address = require_ipv4("address", address)?;
-                flows.delete(move |flow| flow.involves(address)).await?;
+                flows.delete(vec![address]).await?;
             }
 
             let _slot = self.inner.deletion_slots.acquire().await;
@@ -530,20 +536,21 @@ impl State {
 
     /// Returns the attachment that carries the default route and host ports. The ingress network
     /// takes precedence, because replies must leave through the link that received the request,
-    /// regardless of their source address.
+    /// regardless of their source address. A `dynamic` link to it serves only the HTTP proxy, whose
+    /// TCP replies are routed by their source address, so it never has the default route.
     pub(super) fn default_attachment<'a>(
         &self,
         sandbox: &'a SandboxRecord,
     ) -> Option<&'a Attachment> {
-        if let Some(ingress) = sandbox.attachments().find(|attachment| self.is_ingress(attachment))
-        {
-            return Some(ingress);
+        let ingress = sandbox.attachments().find(|attachment| self.is_ingress(attachment));
+        if ingress.is_some_and(|attachment| !attachment.dynamic) {
+            return ingress;
         }
 
         // Unlike `max_by_key`, `min_by_key` returns the first of equal elements.
         sandbox
             .attachments()
-            .filter(|attachment| self.is_external(attachment))
+            .filter(|attachment| self.is_external(attachment) && !self.is_ingress(attachment))
             .min_by_key(|attachment| Reverse(attachment.interface.gateway_priority))
     }
 

@@ -9,16 +9,14 @@ use std::time::Duration;
 
 use super::NodeNet;
 use crate::error::{Context, NetError, Result};
+use crate::fast_path::resolver;
 use crate::kernel::sysctl;
 use crate::netlink::link::Batch;
-use crate::rules::{self, sandbox::Resolver};
+use crate::rules;
+use crate::rules::sandbox::{QueryRedirect, RESOLVER};
 
 /// Proxy port range. The kernel does not assign ephemeral ports from this range.
 const PROXY_PORTS: std::ops::RangeInclusive<u16> = 61000..=65535;
-/// DNS resolver endpoint in every container. Applications are unlikely to bind its listen port
-/// explicitly.
-const RESOLVER: Resolver =
-    Resolver { address: Ipv4Addr::new(127, 0, 0, 11), query_port: 53, listen_port: 61053 };
 /// Maximum number of retries while the resolver's address is in use, and the delay before each.
 const MAX_BIND_RETRIES: u32 = 50;
 const BIND_RETRY_DELAY: Duration = Duration::from_millis(10);
@@ -76,10 +74,13 @@ impl NodeNet {
 
 /// Applies the base configuration that every container namespace needs, and opens its DNS sockets.
 /// Must be called inside that namespace.
-pub(super) fn configure_namespace() -> Result<ResolverSockets> {
+pub(super) fn configure_namespace(preferred: QueryRedirect) -> Result<ResolverSockets> {
     sysctl::configure_current_sandbox()?;
     Batch::default().set_up("lo").open_and_commit().context(|| "set lo up".to_owned())?;
-    let rules = rules::sandbox::resolver_rules(RESOLVER).commit_in_current_ns();
+
+    let has_program = preferred == QueryRedirect::Program && resolver::redirect_queries();
+    let redirect = if has_program { QueryRedirect::Program } else { QueryRedirect::Nat };
+    let rules = rules::sandbox::resolver_rules(redirect).commit_in_current_ns();
     rules.context(|| "set sandbox rules".to_owned())?;
     bind_resolver_sockets().context(|| "bind DNS sockets".to_owned())
 }

@@ -20,7 +20,7 @@ use crate::netfilter::rule::Rule;
 use crate::policy::PolicyRules;
 use crate::port_owner::PortClaim;
 use crate::table::{MAX_IDLE_SECS, Protocol};
-use crate::uplink;
+use crate::{host_alias, uplink};
 
 /// Map of ports published on all host addresses.
 const PORTS_MAP: &str = "ports";
@@ -76,6 +76,8 @@ pub(crate) struct HostRules {
     pub rejected_ipv6_ports: BTreeSet<PortClaim>,
     /// Maps the gateway of each node-local network to the host address that receives its traffic.
     pub gateways: BTreeMap<Ipv4Addr, Ipv4Addr>,
+    /// Whether any uplink has the [`host_alias`].
+    pub has_host_alias: bool,
     /// Maps the network-side end of an uplink to the source address of its egress, if that is not
     /// masqueraded.
     pub source_addresses: BTreeMap<Ipv4Addr, Ipv4Addr>,
@@ -102,6 +104,11 @@ impl HostRules {
         // A machine on the same link can send packets to 127.0.0.1. The kernel drops such packets
         // unless they are translated, so they must skip the rules for published ports.
         batch.add_rule("prerouting", &Rule::new().daddr_in_subnet(uplink::LOOPBACK).accept());
+        if self.has_host_alias && self.gateways.contains_key(&host_alias::ADDRESS) {
+            // Nor may such a machine reach the ports that are published on the default gateway.
+            let to_alias = Rule::new().daddr_in_subnet(host_alias::ADDRESS.into());
+            batch.add_rule("prerouting", &to_alias.iifname_prefix_is_not(UPLINK_PREFIX).accept());
+        }
         self.add_dnat_rules(&mut batch, "prerouting", Rule::new().iifname_prefix(UPLINK_PREFIX));
 
         batch.add_base_chain("output", OUTPUT);
@@ -111,6 +118,9 @@ impl HostRules {
         self.add_ipv4_filters(&mut batch);
         add_mss_clamp_chain(&mut batch);
         add_masquerade_rules(&mut batch, &self.source_addresses);
+        if self.has_host_alias {
+            add_host_alias_rules(&mut batch);
+        }
 
         batch.with_ipv6_table(|batch| self.replace_ipv6_table(batch));
         self.policy.add_diff(&PolicyRules::default(), &mut batch);
@@ -133,6 +143,9 @@ impl HostRules {
 
     fn add_ipv4_filters(&self, batch: &mut Batch) {
         guard::add_filter_chains(batch, self.data_path.as_ref());
+        if self.has_host_alias {
+            guard::add_host_alias_chain(batch, &self.lan_bridges);
+        }
         if self.restricted.contains(&Family::Ipv4) {
             guard::add_transit_chain(batch, &self.lan_bridges);
         }
@@ -225,6 +238,10 @@ impl HostRules {
         batch.add_rule(chain, &dnat_by_address_and_port(to_gateway.clone()));
         batch.add_rule(chain, &dnat_by_port(to_gateway, PORTS_MAP));
         for (gateway, host) in &self.gateways {
+            // The host does have its alias, and a server may listen only there.
+            if self.has_host_alias && *gateway == host_alias::ADDRESS {
+                continue;
+            }
             let rule = from_local.clone().daddr_in_subnet((*gateway).into());
             batch.add_rule(chain, &rule.dnat_to_address(*host));
         }
@@ -289,6 +306,23 @@ fn add_masquerade_rules(batch: &mut Batch, source_addresses: &BTreeMap<Ipv4Addr,
         let egress = Rule::new().saddr_in_subnet(range).oifname_prefix_is_not(UPLINK_PREFIX);
         batch.add_rule("postrouting", &egress.masquerade());
     }
+}
+
+/// Completes the NAT chains for the connections from the [`host_alias`] and from its sources.
+fn add_host_alias_rules(batch: &mut Batch) {
+    let from_container =
+        Rule::new().saddr_in_subnet(host_alias::SOURCE_RANGE).iifname_prefix(UPLINK_PREFIX);
+
+    // A node-local network has translated its gateway to the host's end of the uplink.
+    let to_gateway = from_container.clone().daddr_in_subnet(uplink::ADDRESS_RANGE);
+    batch.add_rule("prerouting", &to_gateway.dnat_to_address(host_alias::ADDRESS));
+
+    // Docker forwards a port to one of its containers, which would look for the source on its bridge.
+    batch.add_rule("postrouting", &from_container.masquerade());
+
+    // The host connects from its alias. On the default bridge, the gateway would keep the replies.
+    let from_alias = Rule::new().saddr_in_subnet(host_alias::ADDRESS.into());
+    batch.add_rule("postrouting", &from_alias.oifname_prefix(UPLINK_PREFIX).masquerade());
 }
 
 fn is_single_address(range: Ipv4Net) -> bool {

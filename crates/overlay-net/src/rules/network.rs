@@ -14,6 +14,7 @@ use ipnet::Ipv4Net;
 use self::delta::{ServiceDelta, SetDelta};
 pub(crate) use self::ingress::UPLINK_ZONE;
 use super::{ADDRESS_PORT, PROTOCOL_PORT, address_port, protocol_port};
+use crate::host_alias;
 use crate::map_diff::differences;
 use crate::naming::UPLINK_PEER;
 use crate::netfilter::batch::{Batch, DataType, Element, ElementData, Hook, IPV4_ADDR, VERDICT};
@@ -77,6 +78,8 @@ pub(crate) struct BaseConfig {
     pub ingress_trunk: Option<String>,
     /// Gateway address and the host address that it is translated to. Node-local networks only.
     pub gateway_dnat: Option<(Ipv4Addr, Ipv4Addr)>,
+    /// Source address of connections to the [`host_alias`] and to the gateway.
+    pub host_alias_source: Option<Ipv4Addr>,
     /// Addresses that may exchange packets only through the uplink.
     pub isolated_range: Option<Ipv4Net>,
 }
@@ -154,6 +157,7 @@ impl Default for BaseConfig {
             is_routed: false,
             ingress_trunk: None,
             gateway_dnat: None,
+            host_alias_source: None,
             isolated_range: None,
         }
     }
@@ -199,6 +203,13 @@ impl BaseConfig {
         if let Some(uplink) = self.uplink
             && !self.is_routed
         {
+            if let Some(source) = self.host_alias_source {
+                let gateway = self.gateway_dnat.map(|(_, host)| host);
+                for host in [host_alias::ADDRESS].into_iter().chain(gateway) {
+                    let to_host = Rule::new().oifname(UPLINK_PEER).daddr_in_subnet(host.into());
+                    batch.add_rule("postrouting", &to_host.snat_to(source));
+                }
+            }
             batch.add_rule("postrouting", &Rule::new().oifname(UPLINK_PEER).snat_to(uplink));
         }
 

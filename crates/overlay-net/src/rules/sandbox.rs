@@ -33,21 +33,38 @@ pub(crate) struct Resolver {
     pub listen_port: u16,
 }
 
+/// DNS resolver endpoint in every container. Applications are unlikely to bind its listen port
+/// explicitly.
+pub(crate) const RESOLVER: Resolver =
+    Resolver { address: Ipv4Addr::new(127, 0, 0, 11), query_port: 53, listen_port: 61053 };
+
+/// The mechanism that leads the queries to the resolver's listen port.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum QueryRedirect {
+    /// The program of [`crate::fast_path::resolver`].
+    #[default]
+    Program,
+    Nat,
+}
+
 /// Returns the resolver rules, which are the only rules in a new namespace.
-pub(crate) fn resolver_rules(Resolver { address, query_port, listen_port }: Resolver) -> Batch {
+pub(crate) fn resolver_rules(redirect: QueryRedirect) -> Batch {
+    let Resolver { address, query_port, listen_port } = RESOLVER;
     let mut batch = Batch::new();
     batch.new_table();
-    for (chain, hook) in [(RESOLVER_CHAIN, INPUT), (RESOLVER_NAT_CHAIN, OUTPUT)] {
-        batch.add_base_chain(chain, hook);
-        batch.flush_chain(chain);
-    }
+    batch.add_base_chain(RESOLVER_CHAIN, INPUT);
+    batch.flush_chain(RESOLVER_CHAIN);
 
-    // Rewriting the port in the packet would avoid conntrack, but the kernel does not permit that
-    // in a user namespace, so NAT is used.
-    let udp_query = Rule::new().udp_to(address, query_port);
-    let tcp_query = Rule::new().tcp_to(address, query_port);
-    batch.add_rule(RESOLVER_NAT_CHAIN, &udp_query.dnat_to(address, Some(listen_port)));
-    batch.add_rule(RESOLVER_NAT_CHAIN, &tcp_query.dnat_to(address, Some(listen_port)));
+    // A rule that rewrites the port in the packet would avoid conntrack too, but the kernel does
+    // not permit that in a user namespace.
+    if redirect == QueryRedirect::Nat {
+        batch.add_base_chain(RESOLVER_NAT_CHAIN, OUTPUT);
+        batch.flush_chain(RESOLVER_NAT_CHAIN);
+        let udp_query = Rule::new().udp_to(address, query_port);
+        let tcp_query = Rule::new().tcp_to(address, query_port);
+        batch.add_rule(RESOLVER_NAT_CHAIN, &udp_query.dnat_to(address, Some(listen_port)));
+        batch.add_rule(RESOLVER_NAT_CHAIN, &tcp_query.dnat_to(address, Some(listen_port)));
+    }
 
     // Drop a query instead of rejecting it while the resolver's socket does not exist.
     let redirected = Rule::new().udp_to(address, listen_port);

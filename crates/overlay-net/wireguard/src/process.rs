@@ -15,9 +15,10 @@ mod timers;
 mod worker;
 
 use std::collections::{BTreeMap, HashMap};
-use std::io;
+use std::io::{self, Read};
 use std::net::UdpSocket;
 use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::thread::{self, Thread};
@@ -113,6 +114,14 @@ pub fn run(resources: Resources) -> Result<(), ProcessError> {
 
 pub(crate) fn spawn_thread(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<()> {
     thread::Builder::new().name(name.to_owned()).spawn(work).map(drop)
+}
+
+/// Serves a [`Request::Hold`].
+fn hold(mut files: Vec<OwnedFd>) {
+    let Some(socket) = files.pop() else { return };
+    // The daemon sends nothing, so this fails when its end is closed.
+    let _ = UnixStream::from(socket).read_exact(&mut [0]);
+    thread::sleep(protocol::HOLD_TIME);
 }
 
 impl Process {
@@ -216,6 +225,7 @@ impl Process {
                 let file = files.pop().ok_or(RequestError::MissingTapFile)?;
                 self.set_tap(vni, device, file)?;
             }
+            Request::Hold => spawn_thread("hold", move || hold(files))?,
             Request::Stop => self.stop(),
         }
         Ok(())

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::Hasher;
 use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
 
 use fnv::FnvHasher;
 use serde::{Deserialize, Serialize};
@@ -14,7 +15,9 @@ use crate::key::{PrivateKey, PublicKey, SharedKey};
 /// File name of the control socket.
 pub const SOCKET_NAME: &str = "control.sock";
 /// Protocol version. The daemon replaces a process that reports a different version.
-pub const VERSION: u32 = 5;
+pub const VERSION: u32 = 6;
+/// Time for which the files of a [`Request::Hold`] stay open after the daemon has let go of them.
+pub const HOLD_TIME: Duration = Duration::from_secs(6);
 
 /// A control request from the daemon.
 #[derive(Debug, Serialize, Deserialize)]
@@ -36,6 +39,9 @@ pub enum Request {
     /// Passes the TAP device for a network. `device` is the interface index; the file descriptor is
     /// attached to the request.
     Tap { vni: u32, device: u32 },
+    /// Keeps the attached files open. The last one is a stream socket, and all are closed
+    /// [`HOLD_TIME`] after its other end, for example because the daemon has exited.
+    Hold,
     /// Stops the process.
     Stop,
 }

@@ -79,6 +79,10 @@ struct Candidate {
     complaint: Option<usize>,
     /// Whether another follower cannot open a new connection to it.
     rejects_connections: bool,
+    /// Whether the leader cannot open a new connection to it.
+    rejects_leader: bool,
+    /// The number of voters to which it cannot open a new connection.
+    rejected_by: usize,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -101,6 +105,11 @@ fn decide(
         // If the followers have not written the entry either, their disks are no better.
         eligible.extend(candidates.iter().filter(|c| c.match_index >= Some(index)));
         "its disk does not complete writes"
+    } else if candidates.iter().filter(|c| c.rejects_leader).count() >= majority {
+        // The followers cannot notice that the leader has run out of file descriptors, because its
+        // kernel still completes their connections.
+        eligible.extend(candidates.iter().filter(|c| c.rejects_leader));
+        "it cannot open a connection to a majority of the managers"
     } else {
         eligible.extend(candidates.iter().filter(|c| c.complaint.is_some()));
         "a majority of the managers cannot connect to it"
@@ -115,6 +124,8 @@ fn decide(
     eligible.retain(|c| c.complaint.is_none_or(|reachable| reachable + 1 >= majority));
     // A successor with the same firewall rule would hand the leadership back.
     eligible.retain(|c| !c.rejects_connections);
+    // So would one that cannot open connections either.
+    eligible.retain(|c| c.rejected_by < majority);
 
     // The longest log needs the least replication before the transfer.
     let successor = eligible.into_iter().max_by_key(|c| c.match_index)?;
@@ -246,7 +257,8 @@ impl Consensus {
         // This runs on every heartbeat, so the healthy case returns early.
         let is_disk_stalled = self.peers.is_disk_stalled();
         let has_complaint = self.peers.state().records.values().any(|r| r.complaint.is_some());
-        if !is_disk_stalled && !has_complaint {
+        let rejected_by = self.peers.state().rejected_by.clone();
+        if !is_disk_stalled && !has_complaint && rejected_by.is_empty() {
             return None;
         }
 
@@ -270,7 +282,19 @@ impl Consensus {
                 other.reachable
                     && self.peer_record(other.member.raft_id).rejected_by.contains(&raft_id)
             });
-            candidates.push(Candidate { raft_id, match_index, complaint, rejects_connections });
+
+            // A failed connection to a follower that has just returned may predate its restart.
+            let settle_time = self.timer.election_timeout() * SETTLE_FACTOR;
+            let rejects_leader = rejected_by.contains(&raft_id)
+                && self.follower(raft_id).responsive_for >= settle_time;
+            candidates.push(Candidate {
+                raft_id,
+                match_index,
+                complaint,
+                rejects_connections,
+                rejects_leader,
+                rejected_by: record.rejected_by.iter().filter(|id| is_voter(**id)).count(),
+            });
         }
 
         let stalled_at = is_disk_stalled.then(|| self.admission.log.durable_end());
@@ -416,7 +440,7 @@ mod tests {
     const TICK: Duration = Duration::from_secs(1);
 
     fn candidate(raft_id: u64, match_index: u64, complaint: Option<usize>) -> Candidate {
-        Candidate { raft_id, match_index: Some(match_index), complaint, rejects_connections: false }
+        Candidate { raft_id, match_index: Some(match_index), complaint, ..Candidate::default() }
     }
 
     fn successor(voters: usize, candidates: &[Candidate], stalled_at: Option<u64>) -> Option<u64> {
@@ -454,6 +478,17 @@ mod tests {
         let blocked = |id| Candidate { rejects_connections: true, ..candidate(id, 10, Some(1)) };
         assert_eq!(successor(3, &[blocked(2), blocked(3)], None), None);
         assert_eq!(successor(3, &[blocked(2), candidate(3, 9, Some(1))], None), Some(3));
+    }
+
+    /// Two managers without file descriptors would otherwise pass the leadership back and forth.
+    #[test]
+    fn successor_must_be_able_to_open_connections() {
+        let healthy = |id| Candidate { rejects_leader: true, ..candidate(id, 10, None) };
+        assert!(successor(3, &[healthy(2), healthy(3)], None).is_some());
+
+        let exhausted = Candidate { rejected_by: 2, ..healthy(2) };
+        let unreached = Candidate { rejects_connections: true, ..healthy(3) };
+        assert_eq!(successor(3, &[exhausted, unreached], None), None);
     }
 
     #[test]

@@ -36,7 +36,7 @@ use crate::tables::view::View;
 const MAX_ATTEMPTS: usize = 8;
 
 /// Maximum command size in bytes, enough for two transactions of the maximum size. A transaction
-/// that does not fit in the open batch must run again. With a lower limit, slow reconciler
+/// that does not fit in the open batch must run again. With a lower limit, slow orchestrator
 /// transactions would be rerun whenever status reports from thousands of agents fill the batch.
 const MAX_BATCH_BYTES: usize = 2 * MAX_COMMAND_BYTES;
 

@@ -473,7 +473,8 @@ async fn conflict_error_includes_object_and_versions() {
     store.transact(UnixTime::from_nanos(8), |tx| tx.update(old.clone())).await.unwrap();
     let error =
         store.transact(UnixTime::from_nanos(9), |tx| tx.update(old.clone())).await.unwrap_err();
-    let expected = "secret s1: update out of sequence: based on version 1, current version is 2";
+    let expected = "update out of sequence: the change to secret s1 is \
+                    based on version 1, current version is 2";
     assert_eq!(error.to_string(), expected);
     let mut without_meta = old.clone();
     without_meta.meta = None;

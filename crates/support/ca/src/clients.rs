@@ -35,7 +35,6 @@ use crate::identity::{certified_key, from_unix_secs};
 use crate::root::BACKDATE;
 use crate::trust::{provider, tls12_error};
 
-pub use browser::verify_signature;
 pub use connection::{ClientConnection, ClientInfo, close_gracefully};
 pub use files::ClientCredentials;
 

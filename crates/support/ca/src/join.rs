@@ -23,7 +23,7 @@ pub async fn fetch_root(addr: &str, token: &JoinToken) -> Result<Root, CaError> 
     let channel = connect_lazily(addr, MANAGER_OU, move || anonymous_tls(verifier.clone()))?;
     let response =
         NodeCaClient::new(channel).get_root_ca(GetRootCaRequest {}).await.map_err(|status| {
-            CaError::Unreachable { addr: addr.to_owned(), reason: root_cause(&status) }
+            CaError::Unreachable { addr: addr.to_owned(), reason: failure_reason(&status) }
         })?;
 
     let mut roots = Root::from_pem_bundle(&response.into_inner().certificate_pem)?;
@@ -49,14 +49,11 @@ pub async fn anonymous_channel(addr: &str, root: &Root) -> Result<Channel, CaErr
 }
 
 /// Returns the root cause of `status`, such as "connection refused" instead of "transport error".
-fn root_cause(status: &tonic::Status) -> String {
-    let Some(mut cause) = std::error::Error::source(status) else {
-        return status.message().to_owned();
-    };
-    while let Some(next) = cause.source() {
-        cause = next;
+fn failure_reason(status: &tonic::Status) -> String {
+    match std::error::Error::source(status) {
+        Some(error) => swarm_api::cause::root_cause(error),
+        None => status.message().to_owned(),
     }
-    cause.to_string()
 }
 
 /// Accepts any server certificate. Used only to fetch a root CA, which is then verified by digest.

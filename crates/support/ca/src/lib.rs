@@ -31,7 +31,6 @@ pub use backup_password::{repository_password, uploaded_snapshot_key};
 pub use caller::{Caller, identify_caller};
 pub use clients::{
     ApiTls, ClientConnection, ClientCredentials, ClientInfo, FindClient, close_gracefully,
-    verify_signature,
 };
 pub use connection::Connection;
 pub use credentials::{Credentials, FallbackRegistration};

@@ -79,6 +79,7 @@ fn bind(path: &Path, new_path: &Path, flags: MsFlags) -> io::Result<()> {
     }
 
     // The kernel ignores other flags when it creates a bind mount, so they need a remount.
+    // https://github.com/torvalds/linux/blob/v6.12/fs/namespace.c
     mount(Some(path), &target, None::<&str>, MsFlags::MS_BIND, None::<&str>)?;
     let remount = MsFlags::MS_REMOUNT | MsFlags::MS_BIND | MsFlags::MS_RDONLY | MsFlags::MS_NOSUID;
     set_mount_flags(&target, remount | flags)

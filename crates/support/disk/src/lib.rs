@@ -4,6 +4,7 @@
 //!   rejected.
 //! - Reserved space for writes that must succeed on a full disk.
 //! - Atomic file replacement, checksums, and removal of untrusted directory trees.
+//! - The mount table.
 //!
 //! This crate does not enforce the levels; callers check for free space before writing. All
 //! functions are blocking.
@@ -12,6 +13,8 @@
 mod atomic_write;
 pub mod checksum;
 mod exhaustion;
+#[cfg(target_os = "linux")]
+pub mod mounts;
 #[cfg(any(test, feature = "power-loss"))]
 mod power_loss;
 mod removal;

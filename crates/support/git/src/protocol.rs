@@ -67,13 +67,16 @@ impl std::fmt::Display for OmittedPath {
 }
 
 /// A request to write a commit and its submodules to a directory.
-#[derive(Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 pub struct CloneRequest {
     /// An `https://`, `http://` or `git://` URL, which may contain a user and a password.
     pub url: String,
     /// `HEAD`, the name of another ref, or a full commit ID.
     pub git_ref: String,
+    /// The start of the ID that the commit, or its annotated tag, must have. Empty accepts any.
+    pub checksum: String,
     pub keep_git_dir: bool,
+    pub skip_submodules: bool,
 }
 
 /// The process's end of the connection. It has no buffer, so a child process can continue on the

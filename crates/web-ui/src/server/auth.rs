@@ -11,12 +11,11 @@ use axum::http::header::{
 use axum::http::uri::Authority;
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
 use axum::middleware::Next;
-use axum::response::{Html, IntoResponse, Response};
+use axum::response::{IntoResponse, Response};
 use http_body_util::BodyExt;
 
 use super::error::HttpError;
 use super::{BusyFlag, Server};
-use crate::page;
 use crate::session::{Permit, User};
 use crate::view::View;
 
@@ -38,9 +37,10 @@ pub async fn require_auth(
     mut request: Request,
     next: Next,
 ) -> Response {
-    let mut response = match server.authorize(&mut request) {
+    let authorized = server.authorize(&mut request);
+    let mut response = match authorized {
         Ok(()) => run_authorized(&server, request, next).await,
-        Err(HttpError(StatusCode::UNAUTHORIZED, _)) => server.login_required(),
+        Err(HttpError(StatusCode::UNAUTHORIZED, _)) => server.login_required().await,
         Err(error) => error.into_response(),
     };
 
@@ -110,7 +110,7 @@ fn allows_cookie_only(path: &str) -> bool {
     View::from_path(path).is_some()
         || super::objects::is_page(path)
         || super::stacks::is_page(path)
-        || ["/usage", "/live"].contains(&path)
+        || ["/usage", "/live", "/users"].contains(&path)
 }
 
 /// Returns the value of a cookie.
@@ -122,12 +122,6 @@ pub fn cookie(headers: &HeaderMap, name: &str) -> Option<String> {
 }
 
 impl Server {
-    /// Returns the login page for an unauthenticated request.
-    pub fn login_required(&self) -> Response {
-        (StatusCode::UNAUTHORIZED, Html(page::login_page(self.0.authenticator.is_some())))
-            .into_response()
-    }
-
     /// Returns whether a `Host` header matches this server. With TLS, the certificate's names are
     /// used.
     fn is_allowed_host(&self, host: &str) -> bool {
@@ -165,7 +159,7 @@ impl Server {
         }
 
         let path = request.uri().path();
-        if ["/login", "/login/challenge"].contains(&path) || path.starts_with("/assets/") {
+        if path == "/login" || path.starts_with("/login/") || path.starts_with("/assets/") {
             return Ok(());
         }
 

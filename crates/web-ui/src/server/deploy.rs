@@ -1,15 +1,17 @@
-//! Handlers of the Compose editor.
+//! Handlers of the Compose editor, and of the forms for settings and variables.
 
-use axum::extract::{Extension, Form, State};
+use axum::extract::{Extension, Form, Path, State};
 use axum::http::StatusCode;
 use axum::response::Html;
+use swarm_client::call;
+use swarm_rpc::UpdateStackVariablesRequest;
 
-use super::Server;
 use super::error::HttpError;
+use super::{Server, fragment_response};
 use crate::session::User;
 use crate::stack::deployer::DraftError;
 use crate::stack::draft::Draft;
-use crate::stack::with_warnings;
+use crate::stack::{settings, with_warnings};
 
 /// `POST /stacks/preview`
 pub(super) async fn preview(
@@ -34,6 +36,32 @@ pub(super) async fn apply(
     let result = server.0.deployer.apply(&client, &draft).await?;
     let message = format!("Deployed revision {} of {}", result.revision, draft.stack());
     Ok(with_warnings(message, &result.warnings))
+}
+
+/// `POST /stacks/variables`
+pub(super) async fn save_variables(
+    Extension(user): Extension<User>,
+    Form(fields): Form<Vec<(String, String)>>,
+) -> Result<String, HttpError> {
+    let client = user.connection.client();
+    let draft = parse(&user, &fields)?;
+
+    let stack = draft.stack().to_owned();
+    let message = format!("Saved the variables of {stack}");
+    let request = UpdateStackVariablesRequest { stack, changes: Some(draft.variables) };
+    call!(client, update_stack_variables, request)?;
+    Ok(message)
+}
+
+/// `GET /panel/service-settings/{name}`
+pub(super) async fn settings_panel(
+    State(server): State<Server>,
+    Extension(user): Extension<User>,
+    Path(name): Path<String>,
+) -> Result<Html<String>, HttpError> {
+    let client = user.connection.client();
+    let converter = &server.0.deployer.converter;
+    Ok(fragment_response(settings::panel(&client, converter, name, &user.permissions).await?))
 }
 
 /// Parses the form. A conversion can be expensive, so users that the managers would deny cannot

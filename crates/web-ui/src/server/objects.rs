@@ -7,6 +7,7 @@
 mod api_client;
 mod attention;
 mod backup;
+mod backup_target;
 mod certificate;
 mod container;
 mod container_stream;
@@ -24,6 +25,7 @@ mod search;
 mod service;
 mod table;
 mod trust;
+mod user;
 mod volume;
 mod vulnerability;
 
@@ -36,7 +38,7 @@ use super::Server;
 
 /// Returns the routes of the pages, their panels and their actions.
 pub fn router() -> Router<Server> {
-    let mut router = Router::new();
+    let mut router = user::routes();
     for page in &frame::PAGES {
         router = router.route(page.route, get(frame::show));
     }
@@ -53,6 +55,7 @@ fn panels() -> Router<Server> {
         .route("/panel/routes/stack/{name}", get(route::of_stack))
         .route("/panel/certificates", get(certificate::list))
         .route("/panel/volume/{name}", get(volume::details))
+        .route("/panel/volumes/stack/{name}", get(volume::of_stack))
         .route("/panel/backups", get(backup::overview))
         .route("/panel/backups/volume/{name}", get(backup::list))
         .route("/panel/secrets", get(file::list::<Secrets>))
@@ -92,6 +95,7 @@ fn actions() -> Router<Server> {
         .route("/volumes/remove", post(volume::remove))
         .route("/backups/create", post(backup::create))
         .route("/backups/restore", post(backup::restore))
+        .route("/backups/targets/create", post(backup_target::create))
         .route("/secrets/create", post(file::action::create::<Secrets>))
         .route("/secrets/update", post(file::action::update::<Secrets>))
         .route("/secrets/remove", post(file::action::remove::<Secrets>))

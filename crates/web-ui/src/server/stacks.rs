@@ -3,7 +3,7 @@
 use axum::Router;
 use axum::extract::{DefaultBodyLimit, Extension, Form, Path, Query, State};
 use axum::http::{HeaderMap, StatusCode};
-use axum::response::{Html, IntoResponse, Response};
+use axum::response::{Html, IntoResponse, Redirect, Response};
 use axum::routing::{get, post};
 use maud::{Markup, html};
 use serde::Deserialize;
@@ -20,7 +20,9 @@ use super::error::HttpError;
 use super::{Server, deploy, fragment_response};
 use crate::page::{self, Layout};
 use crate::session::User;
-use crate::stack::{self, Section, editor, follow, git, history, list, migration, source, summary};
+use crate::stack::{
+    self, Section, editor, follow, git, history, list, migration, source, summary, variables,
+};
 use crate::view::is_path_segment;
 
 /// Maximum size of the editor's form. Percent-encoding roughly doubles the size of YAML.
@@ -29,14 +31,19 @@ const MAX_DRAFT_BYTES: usize = 2 * MAX_STACK_BYTES;
 /// Returns the routes. The page of a stack's services is a live view.
 pub fn routes() -> Router<Server> {
     Router::new()
-        .route("/stacks", get(list_page))
+        .route("/", get(list_page))
+        .route("/stacks", get(Redirect::to("/")))
         .route("/stacks/preview", post(deploy::preview))
         .route("/stacks/deploy", get(deploy_page).post(deploy::apply))
+        .route("/stacks/variables", post(deploy::save_variables))
         .layer(DefaultBodyLimit::max(MAX_DRAFT_BYTES))
         .route("/stacks/follow", get(follow_page).post(follow_repository))
+        .route("/stack/{name}/logs", get(logs_page))
+        .route("/stack/{name}/volumes", get(volumes_page))
         .route("/stack/{name}/{section}", get(section_page).post(run_action))
         .route("/panel/stacks", get(list_panel))
         .route("/panel/migration", get(migration_panel))
+        .route("/panel/service-settings/{name}", get(deploy::settings_panel))
         .route("/panel/status/{name}", get(status_panel))
         .route("/panel/stack/{name}", get(objects_panel))
         .route("/panel/stack/{name}/{section}", get(section_panel))
@@ -45,7 +52,8 @@ pub fn routes() -> Router<Server> {
 /// Returns whether `path` is a page of this module. These pages contain no data, so they do not
 /// require the page key.
 pub fn is_page(path: &str) -> bool {
-    path.starts_with("/stack/") || ["/stacks", "/stacks/deploy", "/stacks/follow"].contains(&path)
+    path.starts_with("/stack/")
+        || ["/", "/stacks", "/stacks/deploy", "/stacks/follow"].contains(&path)
 }
 
 fn render(
@@ -77,7 +85,7 @@ fn form_page(
     }
 
     let main = html! {
-        div.page-header { h1 { a.parent href="/stacks" { "Stacks" } " " (title) } }
+        div.page-header { h1 { a.parent href="/" { "Applications" } " " (title) } }
         (form)
     };
     render(server, user, headers, title, &main)
@@ -88,7 +96,42 @@ async fn list_page(
     Extension(user): Extension<User>,
     headers: HeaderMap,
 ) -> Response {
-    render(&server, &user, &headers, "Stacks", &list::page(&user.permissions))
+    // The navigation shows the name of the cluster, which the first request has to wait for.
+    let _subscriber = server.0.live_views.cache().subscribe_when_ready().await;
+    let layout = Layout { title: "Applications", path: "/", ..Layout::default() };
+    server.render_page(layout, &user, &headers, &list::page(&user.permissions))
+}
+
+async fn logs_page(
+    State(server): State<Server>,
+    Extension(user): Extension<User>,
+    Path(name): Path<String>,
+    headers: HeaderMap,
+) -> Result<Response, HttpError> {
+    let layout = tab_layout(&name, &["logs.js"])?;
+    let logs = page::log_panel(&format!("/log?stack={name}"));
+    let main = html! { (stack::header(&name, "/logs")) (logs) };
+    Ok(server.render_page(layout, &user, &headers, &main))
+}
+
+async fn volumes_page(
+    State(server): State<Server>,
+    Extension(user): Extension<User>,
+    Path(name): Path<String>,
+    headers: HeaderMap,
+) -> Result<Response, HttpError> {
+    let layout = tab_layout(&name, &["objects.js"])?;
+    let main = html! {
+        (stack::header(&name, "/volumes"))
+        div.object-panel data-load={ "/panel/volumes/stack/" (name) } data-interval="2" {}
+    };
+    Ok(server.render_page(layout, &user, &headers, &main))
+}
+
+/// Returns the layout of a tab, unless the name could alter the URLs that the tab requests.
+fn tab_layout<'a>(stack: &'a str, scripts: &'a [&'a str]) -> Result<Layout<'a>, HttpError> {
+    let layout = Layout { title: stack, path: "/stacks", scripts, ..Layout::default() };
+    is_path_segment(stack).then_some(layout).ok_or_else(HttpError::not_found)
 }
 
 async fn deploy_page(
@@ -184,6 +227,7 @@ async fn section_panel(
         Section::Changes => history::changes(&client, &name, revision).await?,
         Section::Rollback => history::rollback(&client, &name, revision).await?,
         Section::Git => git::render(&name, &load().await?, permissions),
+        Section::Variables => variables::render(&name, &load().await?, permissions),
         Section::Follow => {
             let spec = load().await?.follow.and_then(|follow| follow.spec);
             follow::form(&name, &spec.unwrap_or_default(), permissions)

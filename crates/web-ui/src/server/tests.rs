@@ -1,10 +1,12 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use futures::future::BoxFuture;
 use swarm_client::Client;
+use swarm_rpc::{SignInRequest, SignInResponse};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
 
-use super::challenge::Proof;
+use super::authenticator::SingleSignOn;
 use super::*;
 
 fn deployer() -> Deployer {
@@ -61,6 +63,8 @@ async fn requires_session_and_same_origin() {
         ("POST", "/missing", with_origin("evil.example"), "403"),
         ("POST", "/missing", base.clone(), "403"),
         ("POST", "/stacks/deploy", with_origin("127.0.0.1:1").replace(key, "1"), "403"),
+        ("POST", "/stacks/variables", with_origin("evil.example"), "403"),
+        ("POST", "/stacks/preview", with_origin("evil.example"), "403"),
         ("GET", "/terminal/x", upgrade, "403"),
     ] {
         let response = send_request(&server, method, path, &headers).await;
@@ -80,8 +84,17 @@ async fn cookie_without_page_key_grants_read_only_access() {
         ("GET", "/stacks/deploy", "", false),
         ("GET", "/stack/shop", "", false),
         ("GET", "/stack/shop/source", "", false),
+        ("GET", "/", "", false),
+        ("GET", "/stack/shop/logs", "", false),
+        ("GET", "/service/web/logs", "", false),
+        ("GET", "/log?stack=shop", "", true),
+        ("GET", "/panel/volumes/stack/shop", "", true),
+        ("POST", "/backups/targets/create", "X-Swarm-Page: 1\r\n", true),
         ("GET", "/panel/stack/shop/source", "", true),
         ("GET", "/panel/stacks", "", true),
+        ("GET", "/panel/stack/shop/variables", "", true),
+        ("GET", "/panel/service-settings/shop_web", "", true),
+        ("POST", "/stacks/variables", "X-Swarm-Page: 1\r\n", true),
         ("GET", "/panel/migration", "", true),
         ("POST", "/stack/shop/remove", "X-Swarm-Page: 1\r\n", true),
         ("GET", "/panel/audit", "", true),
@@ -116,7 +129,7 @@ async fn is_marked_busy(server: &Server, path: &str, cookie: &str) -> bool {
 async fn only_authenticated_streams_mark_connection_busy() {
     let (server, user) = test_server();
     let cookie = format!("{}={}", server.0.cookie_name, server.0.sessions.open(user).cookie);
-    let live_path = "/live?page=/&state=x";
+    let live_path = "/live?page=/map&state=x";
     assert!(is_marked_busy(&server, live_path, &cookie).await);
     assert!(!is_marked_busy(&server, live_path, "a=b").await);
     assert!(!is_marked_busy(&server, "/login", &cookie).await);
@@ -170,44 +183,80 @@ async fn logout_invalidates_session_and_closes_streams() {
     tokio::time::timeout(Duration::from_secs(5), streaming_user.wait_revoked()).await.unwrap();
 }
 
-/// Accepts every signature. Its certificate is valid for `m1` and `::1`.
-struct AnySignature(User);
+/// Accepts every credential. Its certificate is valid for `m1` and `::1`.
+struct AnyCredential(User);
 
-impl Authenticator for AnySignature {
+impl Authenticator for AnyCredential {
     fn is_server_name(&self, name: &str) -> bool {
         ["m1", "::1"].contains(&name)
     }
 
-    fn authenticate(
+    fn sign_in(
         &self,
-        _: &Proof,
+        _: SignInRequest,
         _: Option<SocketAddr>,
-    ) -> Result<User, crate::AuthenticationError> {
-        Ok(self.0.clone())
+    ) -> BoxFuture<'_, Result<SignInResponse, tonic::Status>> {
+        Box::pin(async { Ok(SignInResponse::default()) })
+    }
+
+    fn user(&self, _: String, _: Option<SocketAddr>) -> BoxFuture<'_, Option<User>> {
+        Box::pin(async { Some(self.0.clone()) })
+    }
+
+    fn single_sign_on(&self) -> BoxFuture<'_, Option<SingleSignOn>> {
+        let authorization_url = "https://id.test/auth?client_id=swarm".to_owned();
+        Box::pin(async { Some(SingleSignOn { authorization_url, ui_url: "https://m1".into() }) })
+    }
+
+    fn api_endpoints(&self) -> BoxFuture<'_, Vec<String>> {
+        Box::pin(async { vec!["tcp://m1:2376".to_owned()] })
+    }
+}
+
+fn manager_server() -> Server {
+    let (_, user) = test_server();
+    Server::new(ServerConfig {
+        connection: user.connection.clone(),
+        allowed_hosts: Vec::new(),
+        deployer: deployer(),
+        authenticator: Some(Arc::new(AnyCredential(user))),
+    })
+}
+
+#[tokio::test(start_paused = true)]
+async fn sign_in_rejects_foreign_host_and_origin() {
+    let server = manager_server();
+    let body = "user=ann&password=p&csr=00";
+
+    for (path, host, origin, expected) in [
+        ("/login", "evil.example", "evil.example", "421"),
+        ("/login", "evil@m1", "evil@m1", "421"),
+        ("/login", "m1:8443", "m1", "403"),
+        ("/login", "[::1]:8443", "[::1]:8443", "200"),
+        ("/login/certificate", "m1:8443", "evil.example", "403"),
+        ("/login/certificate", "m1:8443", "m1:8443", "200"),
+        ("/users/invite", "m1:8443", "evil.example", "403"),
+        ("/users/invite", "m1:8443", "m1:8443", "401"),
+    ] {
+        let request = format!(
+            "POST {path} HTTP/1.0\r\nHost: {host}\r\nOrigin: https://{origin}\r\nX-Swarm-Page: 1\r\n\
+             Content-Type: application/x-www-form-urlencoded\r\nContent-Length: {}\r\n\r\n{body}",
+            body.len()
+        );
+        assert_eq!(status(&send_raw(&server, request).await), expected, "{path} {host} {origin}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn rejects_replayed_login_and_foreign_host() {
-    let (_, user) = test_server();
-    let (connection, authenticator) = (user.connection.clone(), Arc::new(AnySignature(user)));
-    let server = Server::new(ServerConfig {
-        connection,
-        allowed_hosts: Vec::new(),
-        deployer: deployer(),
-        authenticator: Some(authenticator),
-    });
-    let response = send_request(&server, "GET", "/login/challenge", "Host: [::1]:8443\r\n").await;
-    let challenge = response.split_once("\r\n\r\n").unwrap().1;
-    let body = format!("certificate=c&signature=00&challenge={challenge}");
-    for (host, expected) in
-        [("evil.example", "421"), ("evil@m1", "421"), ("m1:8443", "200"), ("m1:8443", "403")]
+async fn callback_sends_the_code_only_to_loopback() {
+    let server = manager_server();
+
+    for (state, expected) in
+        [("80.c", Some("http://127.0.0.1:80/?state=80.c&code=a%26b")), ("80@evil.test", None)]
     {
-        let request = format!(
-            "POST /login HTTP/1.0\r\nHost: {host}\r\nOrigin: https://{host}\r\nX-Swarm-Page: 1\r\n\
-             Content-Type: application/x-www-form-urlencoded\r\nContent-Length: {}\r\n\r\n{body}",
-            body.len()
-        );
-        assert_eq!(status(&send_raw(&server, request).await), expected, "{host}");
+        let path = format!("/login/callback?code=a%26b&state={state}");
+        let response = send_request(&server, "GET", &path, "Host: m1\r\n").await;
+        assert_eq!(response.lines().find_map(|line| line.strip_prefix("location: ")), expected);
+        assert!(!response.contains("set-cookie") && !response.contains("evil"), "{response}");
     }
 }

@@ -9,16 +9,16 @@ use std::sync::Arc;
 
 use maud::{Markup, html};
 use prost::Message;
-use swarm_api::Service;
+use swarm_api::{Service, VariableChanges};
 use swarm_client::deploy::{DeployError, Pipeline, ResolveImage, keep_deployed_image};
 use swarm_client::frontend::{Frontend, Unattended};
 use swarm_client::stack::{StackChange, list_services};
-use swarm_client::{CallError, Client};
-use swarm_rpc::{ApplyStackRequest, GetStackResponse, StackResult};
-use swarm_stack_source::{ConvertedStack, Converter, SourceError};
+use swarm_client::{CallError, Client, call};
+use swarm_rpc::{ApplyStackRequest, GetStackResponse, RevealStackVariablesRequest, StackResult};
+use swarm_stack_source::{ConvertRequest, ConvertedStack, Converter, SettingsRequest, SourceError};
 use tonic::Code;
 
-use super::draft::{Draft, editable_files};
+use super::draft::{Draft, DraftFiles, editable_files, stored_files};
 use super::source::missing_reason;
 use super::{get, latest_revision, plan, source_diff};
 
@@ -40,9 +40,11 @@ pub enum DraftError {
     NotPreviewed,
     #[error("the files or the digest of an image have changed since the preview: preview again")]
     ChangedSincePreview,
+    #[error("the stack has changed since you opened this form: reload the page")]
+    OutdatedForm,
 }
 
-/// Deploys the files of the Compose editor.
+/// Deploys the changes of the Compose editor and of the forms.
 pub struct Deployer {
     /// Converts the files, which are untrusted, in a subprocess.
     pub converter: Converter,
@@ -83,8 +85,9 @@ impl Deployer {
 
         let result = response.stack.clone().unwrap_or_default();
         let latest = current.as_ref().map_or(0, latest_revision);
+        let has_same_objects = result.changes.is_empty() && result.revision == latest;
         Ok(html! {
-            @if result.changes.is_empty() && result.revision == latest {
+            @if has_same_objects && draft.variables.is_empty() {
                 p.notice {
                     "There is nothing to deploy. Edits that change no object, such as comments, \
                      are not saved as a revision."
@@ -94,6 +97,7 @@ impl Deployer {
             }
             @if let Some(stack) = &current { (overwrite_warning(draft, stack)) }
             @for warning in &warnings { p.notice.warning { (warning) } }
+            (variables_notice(&draft.variables))
             (plan::render(&response, &diff))
         })
     }
@@ -122,7 +126,13 @@ impl Deployer {
         client: &Client,
         draft: &Draft,
     ) -> Result<(ApplyStackRequest, Vec<String>), DraftError> {
-        let mut stack = self.converter.convert(&draft.files).await?;
+        let mut files = self.files(client, draft).await?;
+        let request = RevealStackVariablesRequest { stack: draft.stack().to_owned() };
+        let stored = call!(client, reveal_stack_variables, request)?.variables;
+        files.options.variables = stored.unwrap_or_default().values;
+        draft.variables.apply_to(&mut files.options.variables);
+
+        let mut stack = self.converter.convert(&files).await?;
         if !stack.builds.is_empty() {
             keep_built_images(&mut stack, &list_services(client, draft.stack()).await?)?;
         }
@@ -131,6 +141,7 @@ impl Deployer {
             spec: Some(stack.spec),
             prune: draft.prune,
             keep_omitted_files: true,
+            variables: Some(draft.variables.clone()),
             ..ApplyStackRequest::default()
         };
 
@@ -141,6 +152,44 @@ impl Deployer {
         let prepared = pipeline.prepare(request).await?;
         let warnings = [stack.warnings, prepared.all_warnings()].concat();
         Ok((prepared.request, warnings))
+    }
+
+    /// Returns the Compose files that `draft` deploys.
+    async fn files(&self, client: &Client, draft: &Draft) -> Result<ConvertRequest, DraftError> {
+        if let DraftFiles::Submitted(files) = &draft.files {
+            return Ok(files.clone());
+        }
+
+        // A form submits all of its values, so it would undo the changes of a newer revision.
+        let stack = get(client, draft.stack(), 0).await?;
+        let has_own_files = stack.follow.is_none() && !stack.sources.is_empty();
+        if !has_own_files || latest_revision(&stack) != draft.base_revision {
+            return Err(DraftError::OutdatedForm);
+        }
+
+        let mut files = stored_files(draft.stack(), &stack);
+        if let DraftFiles::Edited { service, settings } = &draft.files {
+            let request = SettingsRequest {
+                stack: draft.stack().to_owned(),
+                service: service.clone(),
+                contents: files.contents.clone(),
+                wanted: Some(settings.clone()),
+            };
+            let edited = self.converter.settings(request).await?;
+            files.contents.insert(edited.file, edited.text);
+        }
+        Ok(files)
+    }
+}
+
+/// Names the variables that the deployment stores or removes.
+fn variables_notice(changes: &VariableChanges) -> Markup {
+    let set: Vec<&str> = changes.set.keys().map(String::as_str).collect();
+    html! {
+        @if !set.is_empty() { p.notice { "Variables to store: " (set.join(", ")) } }
+        @if !changes.remove.is_empty() {
+            p.notice { "Variables to remove: " (changes.remove.join(", ")) }
+        }
     }
 }
 

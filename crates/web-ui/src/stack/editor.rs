@@ -35,21 +35,30 @@ pub fn form(stack: &str, current: &GetStackResponse, permissions: &Permissions) 
     }
     let template = ComposeFile { referenced: true, ..ComposeFile::default() };
 
+    let fields = html! {
+        @if stack.is_empty() { div.fields.name-field { (name_field("", permissions)) } }
+        @else { (name_field(stack, permissions)) }
+        div {
+            div #files { @for file in &files { (file_editor(file)) } }
+            div.actions {
+                button #add-button type="button" { "Add a file" }
+                button #upload-button type="button" { "Upload files" }
+                input #upload type="file" multiple hidden;
+            }
+        }
+        div.fields { (options(current)) }
+        template #file-template { (file_editor(&template)) }
+    };
+    previewed_form(current, &fields)
+}
+
+/// Renders a form with `fields`, whose changes are previewed and then deployed.
+pub fn previewed_form(current: &GetStackResponse, fields: &Markup) -> Markup {
     html! {
         form #editor method="post" action="/stacks/preview" {
             input type="hidden" name="revision" value=(latest_revision(current));
             div #edit-step {
-                @if stack.is_empty() { div.fields.name-field { (name_field("", permissions)) } }
-                @else { (name_field(stack, permissions)) }
-                div {
-                    div #files { @for file in &files { (file_editor(file)) } }
-                    div.actions {
-                        button #add-button type="button" { "Add a file" }
-                        button #upload-button type="button" { "Upload files" }
-                        input #upload type="file" multiple hidden;
-                    }
-                }
-                div.fields { (options(&current.profiles)) }
+                (fields)
                 div.decision {
                     div.notice.danger role="alert" tabindex="0" hidden {}
                     div.actions { button.primary type="submit" { "Preview changes" } }
@@ -60,10 +69,9 @@ pub fn form(stack: &str, current: &GetStackResponse, permissions: &Permissions) 
                 div #preview {}
                 div.actions.decision {
                     button.primary #deploy-button type="button" { "Deploy" }
-                    button #back-button type="button" { "Back to the editor" }
+                    button #back-button type="button" { "Back" }
                 }
             }
-            template #file-template { (file_editor(&template)) }
         }
     }
 }
@@ -82,6 +90,7 @@ fn file_editor(file: &ComposeFile) -> Markup {
             }
             div.code {
                 div.gutter aria-hidden="true" {}
+                div.highlight aria-hidden="true" {}
                 // HTML parsers drop the first newline of a text area.
                 textarea name="text" wrap="off" spellcheck="false" autocapitalize="off"
                     aria-label={ "Contents of " (file.name) }
@@ -91,16 +100,22 @@ fn file_editor(file: &ComposeFile) -> Markup {
     }
 }
 
-fn options(profiles: &[String]) -> Markup {
+fn options(current: &GetStackResponse) -> Markup {
     html! {
         label {
             "Variables"
             textarea name="variables" rows="4" spellcheck="false" placeholder="NAME=VALUE" {}
-            small { "One per line. Values are not saved, because they can be secret." }
+            small {
+                "One per line. The stack stores the values for later edits."
+                @if !current.variables.is_empty() {
+                    " Already stored: " (current.variables.join(", "))
+                }
+            }
         }
         label {
             "Profiles"
-            input name="profiles" value=(profiles.join(", ")) autocomplete="off" spellcheck="false";
+            input name="profiles" value=(current.profiles.join(", ")) autocomplete="off"
+                spellcheck="false";
             small { "Separated by commas." }
         }
         label.option {

@@ -6,7 +6,7 @@ use swarm_api::{FollowSpec, duration, time};
 use swarm_rpc::FollowStackRequest;
 
 use super::editor::name_field;
-use super::form::{Fields, FormError, parse_variables};
+use super::form::{Fields, FormError, variable_changes};
 use crate::permissions::Permissions;
 
 /// Renders the form with the values of `spec`. If `stack` is empty, the form asks for a name.
@@ -14,7 +14,7 @@ pub fn form(stack: &str, spec: &FollowSpec, permissions: &Permissions) -> Markup
     let interval = duration::format(spec.poll_interval());
     let is_new = spec.url.is_empty();
     html! {
-        form.fields #follow method="post" action="/stacks/follow" {
+        form.fields #follow method="post" action="/stacks/follow" data-tab="git" {
             (name_field(stack, permissions))
             label {
                 "Repository URL"
@@ -45,13 +45,12 @@ const CREDENTIALS_HINT: &str =
     "For a private repository: the name of a secret with a token, USER:PASSWORD or an SSH key.";
 
 fn more_options(spec: &FollowSpec, permissions: &Permissions) -> Markup {
-    let variables: Vec<String> =
-        spec.env.iter().map(|(name, value)| format!("{name}={value}")).collect();
+    let variables_hint = "One NAME=VALUE per line. Other variables of the stack keep their values.";
     let webhook_hint = "The name of the secret that signs push events. If empty, only polls.";
     let registry_hint = "For private images: the name of a secret with a Docker config.json.";
     let allow_hint = "What the stack may use, one per line, such as port=8080 or domain=shop.test.";
     html! {
-        (lines("variables", "Variables", &variables.join("\n"), "One NAME=VALUE per line."))
+        (lines("variables", "Variables", "", variables_hint))
         (lines("profiles", "Profiles", &spec.profiles.join("\n"), "One per line."))
         (input("registry_auth", "Registry secret", &spec.registry_auth_secret, registry_hint))
         (input("webhook", "Webhook secret", &spec.webhook_secret, webhook_hint))
@@ -95,7 +94,6 @@ pub fn parse(fields: &[(String, String)]) -> Result<FollowStackRequest, FormErro
         paths: fields.lines("paths"),
         interval: Some(time::to_proto(interval)),
         profiles: fields.lines("profiles"),
-        env: parse_variables(fields.trimmed("variables"))?,
         credentials_secret: fields.trimmed("credentials").to_owned(),
         known_hosts: fields.trimmed("known_hosts").replace('\r', ""),
         ca_pem: fields.trimmed("ca").replace('\r', ""),
@@ -105,5 +103,6 @@ pub fn parse(fields: &[(String, String)]) -> Result<FollowStackRequest, FormErro
         prune: !fields.trimmed("prune").is_empty(),
     };
     let stack = fields.trimmed("stack").to_owned();
-    Ok(FollowStackRequest { stack, spec: Some(spec), allow: fields.lines("allow") })
+    let variables = Some(variable_changes(fields)?);
+    Ok(FollowStackRequest { stack, spec: Some(spec), allow: fields.lines("allow"), variables })
 }

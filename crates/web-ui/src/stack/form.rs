@@ -1,7 +1,8 @@
-//! The fields of a submitted form, as used by the Compose editor and the follow form.
+//! The fields of a submitted form, as used by the forms that change a stack.
 
 use std::collections::BTreeMap;
 
+use swarm_api::VariableChanges;
 use swarm_api::duration::DurationError;
 use swarm_api::name::NameError;
 
@@ -20,6 +21,8 @@ pub enum FormError {
     /// Lines count from 1. The line itself is not included, because it can contain a secret.
     #[error("variables, line {line}: expected NAME=VALUE")]
     Variable { line: usize },
+    #[error("invalid environment variable {0:?}: each needs a unique name without spaces or =")]
+    EnvironmentName(String),
     #[error("poll interval: {0}")]
     Interval(DurationError),
 }
@@ -51,8 +54,21 @@ impl<'a> Fields<'a> {
     }
 }
 
+/// Parses the text area `variables`, and the rows of the stored variables. A stored variable keeps
+/// its value if its field is empty.
+pub fn variable_changes(fields: Fields<'_>) -> Result<VariableChanges, FormError> {
+    let remove: Vec<String> = fields.all("remove_variable").map(str::to_owned).collect();
+    let mut set = parse_variables(fields.first("variables"))?;
+    for (name, value) in fields.all("variable").zip(fields.all("value")) {
+        if !value.is_empty() && !remove.iter().any(|removed| removed == name) {
+            set.insert(name.to_owned(), value.to_owned());
+        }
+    }
+    Ok(VariableChanges { set, remove })
+}
+
 /// Parses lines of the form `NAME=VALUE`. Empty lines and comments are skipped.
-pub fn parse_variables(text: &str) -> Result<BTreeMap<String, String>, FormError> {
+fn parse_variables(text: &str) -> Result<BTreeMap<String, String>, FormError> {
     let mut variables = BTreeMap::new();
 
     for (index, line) in text.lines().map(str::trim_start).enumerate() {

@@ -93,7 +93,6 @@ fn status_properties(spec: &FollowSpec, status: &FollowStatus) -> Markup {
 }
 
 fn settings(name: &str, spec: &FollowSpec) -> Markup {
-    let variables: Vec<&str> = spec.env.keys().map(String::as_str).collect();
     let webhook = (!spec.webhook_secret.is_empty()).then(|| format!("{WEBHOOK_PATH}{name}"));
     let properties = [
         ("Compose files", text_or(&spec.paths.join(", "), "default").to_owned()),
@@ -103,7 +102,6 @@ fn settings(name: &str, spec: &FollowSpec) -> Markup {
         ("Remove undefined services", yes_no(spec.prune)),
         ("Credentials secret", spec.credentials_secret.clone()),
         ("Profiles", spec.profiles.join(", ")),
-        ("Variables", variables.join(", ")),
     ];
 
     html! {

@@ -1,10 +1,10 @@
-//! Stack list.
+//! The start page: a card for each application, which is a stack or a service without a stack.
 
 use std::collections::HashMap;
 
 use maud::{Markup, html};
 use swarm_api::Service;
-use swarm_api::gitops::short_commit;
+use swarm_api::stack::strip_prefix;
 use swarm_client::{CallError, Client, call};
 use swarm_rpc::{ListStacksRequest, StackSummary};
 
@@ -12,29 +12,42 @@ use super::summary::{failure_badge, health_badge};
 use super::{REFRESH_SECONDS, git, migration};
 use crate::cache::ClusterCache;
 use crate::cluster::ClusterState;
+use crate::cluster::service_summary::ServiceSummary;
 use crate::cluster::stack_health::StackHealth;
+use crate::page::icon::Icon;
 use crate::permissions::Permissions;
+use crate::view::address;
+use crate::view::format::time_element;
+use crate::view::services::replica_count;
+
+/// Maximum number of services that a card lists.
+const MAX_SERVICES_PER_CARD: usize = 6;
+/// Maximum number of cards for services without a stack.
+const MAX_SERVICE_CARDS: usize = 48;
 
 /// Renders the page, which loads [`panel`].
 pub fn page(permissions: &Permissions) -> Markup {
     html! {
         div.page-header {
-            h1 { "Stacks" }
+            h1 { "Applications" }
             @if permissions.may_operate() {
                 div.actions {
-                    a.button.primary href="/stacks/deploy" { "Deploy a stack" }
                     a.button href="/stacks/follow" { "Follow a repository" }
+                    a.button.primary href="/stacks/deploy" { "Deploy a stack" }
                 }
             }
         }
-        div data-load="/panel/stacks" data-interval=(REFRESH_SECONDS) {}
+        div.start-page {
+            div.object-panel data-load="/panel/stacks" data-interval=(REFRESH_SECONDS) {}
+            div.overview-panels data-load="/panel/attention" data-interval="10" {}
+        }
         @if permissions.is_admin() {
             div data-load="/panel/migration" data-interval=(migration::REFRESH_SECONDS) {}
         }
     }
 }
 
-/// Renders the table of stacks.
+/// Renders the cards.
 pub async fn panel(
     client: &Client,
     cache: &ClusterCache,
@@ -42,16 +55,19 @@ pub async fn panel(
 ) -> Result<Markup, CallError> {
     let stacks = call!(client, list_stacks, ListStacksRequest::default())?.stacks;
     let _subscriber = cache.subscribe_when_ready().await;
-    Ok(if stacks.is_empty() { empty(permissions) } else { table(&cache.read(), &stacks) })
+
+    let cluster = cache.read();
+    let is_empty = stacks.is_empty() && cluster.services.is_empty();
+    Ok(if is_empty { empty(permissions) } else { cards(&cluster, &stacks) })
 }
 
 fn empty(permissions: &Permissions) -> Markup {
     html! {
         div.empty {
-            h2 { "No stacks yet" }
-            p { "A stack is a group of services that are defined in a Compose file." }
+            h2 { "No applications yet" }
+            p { "An application is a stack: the services that a Compose file defines." }
             @if permissions.may_operate() {
-                p { "Deploy one here, keep it in sync with a Git repository, or run:" }
+                p { a href="/stacks/deploy" { "Paste a Compose file" } " to deploy one, or run:" }
                 pre { "swarmctl stack deploy -c compose.yaml NAME" }
             } @else {
                 p { "Stacks appear here when an operator or an admin deploys them." }
@@ -60,38 +76,87 @@ fn empty(permissions: &Permissions) -> Markup {
     }
 }
 
-/// Renders `stacks` with the health of their services.
-pub fn table(cluster: &ClusterState, stacks: &[StackSummary]) -> Markup {
+/// Renders `stacks` and the services without a stack.
+pub fn cards(cluster: &ClusterState, stacks: &[StackSummary]) -> Markup {
     let services: HashMap<&str, Vec<&Service>> = cluster.stacks().into_iter().collect();
-    let rows = stacks.iter().map(|stack| {
-        let services = services.get(stack.name.as_str()).map_or(&[][..], Vec::as_slice);
-        row(stack, &StackHealth::new(cluster, services))
-    });
+    let services_of = |stack: &str| services.get(stack).map_or(&[][..], Vec::as_slice);
+    let others = services_of("");
 
     html! {
-        table {
-            thead { tr {
-                th { "Stack" } th { "Health" } th.num { "Services" } th.num { "Running tasks" }
-                th.num { "Revision" } th { "Git sync" } th { "Commit" }
-            } }
-            tbody { @for row in rows { (row) } }
+        div.applications {
+            @for stack in stacks { (stack_card(cluster, stack, services_of(&stack.name))) }
+            @for service in others.iter().take(MAX_SERVICE_CARDS) { (service_card(cluster, service)) }
+        }
+        @if others.len() > MAX_SERVICE_CARDS { p { a href="/services" { "Show all services" } } }
+    }
+}
+
+fn stack_card(cluster: &ClusterState, stack: &StackSummary, services: &[&Service]) -> Markup {
+    let path = format!("/stack/{}", stack.name);
+    html! {
+        article.application #{ "stack-" (stack.name) } {
+            (card_header(cluster, Icon::LAYERS, &stack.name, &path, services))
+            p.badges {
+                (failure_badge(stack.latest.as_ref()))
+                @if let Some(follow) = &stack.follow { " " (git::badges(follow, stack.drifted)) }
+            }
+            ul {
+                @for service in services.iter().take(MAX_SERVICES_PER_CARD) {
+                    (service_item(cluster, &stack.name, service))
+                }
+                @if services.len() > MAX_SERVICES_PER_CARD {
+                    li.muted { "and " (services.len() - MAX_SERVICES_PER_CARD) " more" }
+                }
+            }
+            footer {
+                span { @if let Some(latest) = &stack.latest {
+                    "Revision " (latest.number) ", " (time_element(latest.created_at.as_ref())) " ago"
+                } }
+                (logs_link(&stack.name, &path))
+            }
         }
     }
 }
 
-fn row(stack: &StackSummary, health: &StackHealth) -> Markup {
-    let status = stack.follow.as_ref().and_then(|follow| follow.status.as_ref());
+fn service_card(cluster: &ClusterState, service: &Service) -> Markup {
+    let name = service.spec_name();
+    let path = format!("/service/{name}");
     html! {
-        tr #{ "stack-" (stack.name) } {
-            th scope="row" { a href={ "/stack/" (stack.name) } { (stack.name) } }
-            td { (health_badge(health.health)) (failure_badge(stack.latest.as_ref())) }
-            td.num data-label="Services" { (stack.services) }
-            td.num data-label="Tasks" { (health.running) "/" (health.desired) }
-            td.num data-label="Revision" {
-                @if stack.revision == 0 { "none" } @else { (stack.revision) }
-            }
-            td { @if let Some(follow) = &stack.follow { (git::badges(follow, stack.drifted)) } }
-            td { @if let Some(status) = status { code { (short_commit(&status.applied_commit)) } } }
+        article.application #{ "service-" (service.id) } {
+            (card_header(cluster, Icon::BOX, name, &path, &[service]))
+            ul { (service_item(cluster, "", service)) }
+            footer { span { "Service without a stack" } (logs_link(name, &path)) }
         }
     }
+}
+
+fn card_header(
+    cluster: &ClusterState,
+    icon: Icon,
+    name: &str,
+    path: &str,
+    services: &[&Service],
+) -> Markup {
+    html! {
+        header {
+            (icon.render())
+            h2 { a href=(path) { (name) } }
+            (health_badge(StackHealth::new(cluster, services).health))
+        }
+        (address::links(cluster, services))
+    }
+}
+
+fn service_item(cluster: &ClusterState, stack: &str, service: &Service) -> Markup {
+    let name = service.spec_name();
+    html! {
+        li {
+            a href={ "/service/" (name) } { (strip_prefix(name, stack).unwrap_or(name)) }
+            span.num { (replica_count(&ServiceSummary::new(cluster, service, &[]))) }
+        }
+    }
+}
+
+fn logs_link(name: &str, path: &str) -> Markup {
+    html! { a href={ (path) "/logs" } aria-label={ "Logs of " (name) } { "Logs" } }
 }

@@ -8,6 +8,7 @@ use super::{Section, git, latest_revision};
 use crate::cluster::stack_health::{Health, StackHealth};
 use crate::cluster::{ClusterState, stack_name};
 use crate::permissions::Permissions;
+use crate::view::address;
 
 /// Renders the health of a stack.
 pub fn health_badge(health: Health) -> Markup {
@@ -39,7 +40,8 @@ pub fn status(
     permissions: &Permissions,
 ) -> Markup {
     let services = cluster.services.values().filter(|service| stack_name(service) == name);
-    let health = StackHealth::new(cluster, &services.collect::<Vec<&Service>>());
+    let services: Vec<&Service> = services.collect();
+    let health = StackHealth::new(cluster, &services);
     let revision = latest_revision(stack);
     let removal = format!(
         "Its services, networks, secrets, configs and revisions will be deleted{}. Volumes are \
@@ -54,12 +56,13 @@ pub fn status(
             @if stack.modified && !stack.drifted { " " span.badge.warning { "modified" } }
             @if revision > 0 { " " span.muted { "revision " (revision) } }
         }
+        (address::links(cluster, &services))
         @if permissions.may_change(name) {
             div.actions {
                 a.button href=(Section::Edit.url(name, 0)) { "Edit" }
                 button.danger type="button" data-post={ "/stack/" (name) "/remove" }
                     data-title={ "Remove stack " (name) } data-confirm=(removal)
-                    data-next="/stacks" { "Remove…" }
+                    data-next="/" { "Remove…" }
             }
         }
     }

@@ -2,9 +2,9 @@ use swarm_api::stack::IMAGE_LABEL;
 use swarm_client::deploy::ServiceBuild;
 use swarm_client::image::image_mut;
 use swarm_rpc::prelude::*;
-use swarm_stack_source::ConvertedStack;
+use swarm_stack_source::{ConvertRequest, ConvertedStack, ServiceSettings};
 
-use super::draft::Draft;
+use super::draft::{Draft, DraftFiles};
 use super::*;
 use crate::cluster::ClusterState;
 use crate::permissions::Permissions;
@@ -12,7 +12,7 @@ use crate::permissions::Permissions;
 const XSS_PAYLOAD: &str = "</textarea>\"><script>";
 
 fn file(name: &str, text: &str) -> ComposeFile {
-    ComposeFile { name: name.into(), text: text.into(), referenced: false }
+    ComposeFile { name: name.into(), text: text.into(), ..ComposeFile::default() }
 }
 
 fn fields(pairs: &[(&str, &str)]) -> Vec<(String, String)> {
@@ -29,6 +29,7 @@ fn followed_stack(state: SyncState) -> GetStackResponse {
     GetStackResponse {
         revisions: vec![revision(1), revision(2)],
         sources: vec![file(XSS_PAYLOAD, XSS_PAYLOAD)],
+        variables: vec![XSS_PAYLOAD.into()],
         follow: Some(StackFollow { spec, status, ..Default::default() }),
         ..Default::default()
     }
@@ -66,7 +67,13 @@ fn offers_only_controls_that_the_role_may_use() {
 fn escapes_files_and_repository_data() {
     let (stack, admin) = (followed_stack(SyncState::Failed), Permissions::admin());
     let spec = stack.follow.clone().unwrap().spec.unwrap();
+    let names = ["image".to_owned(), format!("environment.{XSS_PAYLOAD}")];
+    let values = names.map(|name| (name, XSS_PAYLOAD.to_owned())).into();
+    let file = ServiceSettings { file: XSS_PAYLOAD.into(), text: String::new(), settings: values };
     for markup in [
+        settings::form("shop", "shop_web", &stack, &file),
+        variables::render("shop", &stack, &admin),
+        variables::render("shop", &stack, &Permissions::viewer()),
         source::render(&stack, 0),
         source_diff::render(&[], &stack.sources),
         editor::for_stack("shop", &stack, &admin),
@@ -98,16 +105,37 @@ fn parses_draft_and_rejects_ambiguous_input() {
     let valid = [("stack", "shop"), ("name", "b.yaml"), ("kind", "compose"), ("text", "b")];
     let parse = |extra: &[(&str, &str)]| Draft::parse(&fields(&[&valid[..], extra].concat()));
     let env_file = [("name", "a.env"), ("kind", "referenced"), ("text", "A=1")];
-    let files = parse(&env_file).unwrap().files;
-    assert_eq!((files.options.files, files.contents.len()), (vec!["b.yaml".to_owned()], 2));
-    let options =
-        parse(&[("variables", "# a\nA=b=c\n\nB="), ("profiles", "a, b")]).unwrap().files.options;
-    assert_eq!(options.variables, [("A".into(), "b=c".into()), ("B".into(), String::new())].into());
+    let draft = parse(&[&env_file[..], &[("profiles", "a, b")]].concat()).unwrap();
+    let DraftFiles::Submitted(ConvertRequest { options, contents }) = draft.files else {
+        panic!("expected the files of the editor");
+    };
+    assert_eq!((options.files, contents.len()), (vec!["b.yaml".to_owned()], 2));
+    let changes = parse(&[("variables", "# a\nA=b=c\n\nB=")]).unwrap().variables;
+    assert_eq!(changes.set, [("A".into(), "b=c".into()), ("B".into(), String::new())].into());
     assert_eq!(options.profiles, ["a", "b"]);
     let error = parse(&[("variables", "A=1\nhunter2")]).err().unwrap();
     assert_eq!(error.to_string(), "variables, line 2: expected NAME=VALUE");
     assert!(parse(&valid[1..]).is_err(), "file names should be unique");
     assert!(Draft::parse(&fields(&[&valid[..1], &env_file[..]].concat())).is_err());
+}
+
+#[test]
+fn empty_field_keeps_stored_variable() {
+    let rows = [("variable", "A"), ("value", ""), ("variable", "B"), ("value", "2")];
+    let submitted = fields(&[&rows[..], &[("remove_variable", "C")]].concat());
+    let changes = form::variable_changes(form::Fields(&submitted)).unwrap();
+    assert_eq!(changes.set, [("B".into(), "2".into())].into());
+    assert_eq!(changes.remove, ["C"]);
+}
+
+#[test]
+fn parses_settings_form() {
+    let parse = |pairs: &[(&str, &str)]| settings::parse(form::Fields(&fields(pairs)));
+    let row = [("environment_name", "A"), ("environment_value", "")];
+    let parsed = parse(&[&row[..], &[("image", " a "), ("cpus", "")]].concat()).unwrap();
+    assert_eq!(Vec::from_iter(parsed.keys()), ["environment.A", "image"]);
+    assert_eq!(parsed["image"], "a");
+    assert!(parse(&[row, row].concat()).is_err());
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Service page: tasks, volumes and actions. Revisions and settings are separate panels.
+//! Service page: tasks, volumes and actions. The other tabs are panels.
 
 use maud::{Markup, html};
 use swarm_api::service_spec::Mode;
@@ -9,7 +9,7 @@ use swarm_spec::log_driver::credentials;
 use super::format::time_element;
 use super::services::{placement_summary, replica_count, status_badges};
 use super::task_details::{Column, task_table};
-use super::{PageContent, volumes};
+use super::{PageContent, address, volumes};
 use crate::cluster::ClusterState;
 use crate::cluster::service_summary::ServiceSummary;
 use crate::permissions::Permissions;
@@ -33,6 +33,7 @@ pub fn render(cluster: &ClusterState, name: &str, permissions: &Permissions) -> 
                 b.num { (replica_count(&status)) }
                     " " (placement_summary(cluster, &status)) (status_badges(&status))
             }
+            (address::links(cluster, &[service]))
             (render_properties(service, slot::restart_count(tasks.iter().copied())))
             (action_buttons(service, permissions))
         }

@@ -54,7 +54,7 @@ pub fn no_services() -> Markup {
             h2 { "No services yet" }
             p {
                 "A service runs a number of identical containers across the nodes. Operators and \
-                 admins can deploy one as part of a " a href="/stacks" { "stack" } ", or run:"
+                 admins can deploy one as part of a " a href="/stacks/deploy" { "stack" } ", or run:"
             }
             pre { "swarmctl service create --name web --publish 80:80 nginx" }
         }
@@ -80,7 +80,7 @@ pub fn service_table(rows: &[Markup]) -> Markup {
         table {
             thead { tr {
                 th { "Service" } th.num { "Replicas" } th { "Tasks" }
-                th { "Image" } th { "Ports" } th { "Updated" }
+                th { "Image" } th { "Ports" } th { "Updated" } td {}
             } }
             tbody { @for row in rows { (row) } }
         }
@@ -118,6 +118,7 @@ fn service_row(cluster: &ClusterState, status: &ServiceSummary<'_>) -> Markup {
             td.image { (without_digest(image)) }
             td.ports { (ports(service.endpoint.as_ref().map_or(&[], |endpoint| &endpoint.ports))) }
             td.timestamp { (time_element(updated.as_ref())) }
+            td { a href={ "/service/" (name) "/logs" } aria-label={ "Logs of " (name) } { "Logs" } }
         }
     }
 }

@@ -52,7 +52,7 @@ fn volume_summary() -> VolumeSummary {
         ..Default::default()
     }));
     VolumeSummary {
-        standby_problem: "the last pass failed".into(),
+        standby_problem: "the last refresh failed".into(),
         name: XSS_PAYLOAD.into(),
         hostname: XSS_PAYLOAD.into(),
         services: vec![XSS_PAYLOAD.into()],
@@ -69,7 +69,8 @@ fn shows_volume_status_in_list_and_on_service_page() {
         let content = view.render(&cluster(), &Permissions::admin());
         let html = &content.fragments.iter().find(|f| f.id == "volumes").unwrap().html;
         let status = ["node w1 is down", "moving (25%)", "backup is overdue"];
-        for expected in status.into_iter().chain(["standby on w2 from", "the last pass failed"]) {
+        for expected in status.into_iter().chain(["standby on w2 from", "the last refresh failed"])
+        {
             assert!(html.contains(expected), "{view:?}: {html}");
         }
     }
@@ -91,6 +92,24 @@ fn escapes_names_and_messages() {
         assert!(!html.contains("<script") && !html.contains("\" onload"), "{view:?}: {html}");
         let is_escaped = html.contains("&lt;script&gt;alert(1)");
         assert!(is_escaped || matches!(view, View::Node(_)), "{view:?}: {html}");
+    }
+}
+
+#[test]
+fn start_page_escapes_names() {
+    let stack = swarm_rpc::StackSummary { name: XSS_PAYLOAD.into(), ..Default::default() };
+    let html = crate::stack::list::cards(&cluster(), &[stack]).into_string();
+    assert!(!html.contains("<script") && !html.contains("\" onload"), "{html}");
+    assert!(html.contains("&lt;script&gt;alert(1)"), "{html}");
+}
+
+#[test]
+fn tab_rejects_name_that_would_alter_its_requests() {
+    use crate::page::service::parse_tab;
+
+    assert_eq!(parse_tab("/service/shop_web/logs"), Some(("shop_web", "/logs")));
+    for path in ["/service/../logs", "/service/a&stack=b/logs", "/service/web/remove"] {
+        assert_eq!(parse_tab(path), None, "{path}");
     }
 }
 

@@ -15,7 +15,6 @@ const EXEMPT: &[(&str, &str)] = &[
     ("plugin", "requires a plugin; the managed plugin tests use both CLIs"),
     ("stack config", "does not use a daemon; the conformance tests compare Compose conversion"),
     ("trust key", "docker manages Notary keys on the client, and swarmctl cosign keys"),
-    ("update", "means 'container update' in docker and 'swarm update' in swarmctl"),
 ];
 
 /// Top-level commands that are aliases of a subcommand with a different name.

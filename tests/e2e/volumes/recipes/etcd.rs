@@ -40,7 +40,7 @@ fn keeps_its_quorum_through_backups_and_drains() {
         for volume in ["data-1", "data-2", "data-3"] {
             let cluster = &cluster;
             scope.spawn(move || {
-                let output = cluster.ctl("m1", &["volume", "backup", volume]).ok();
+                let output = cluster.ctl("m1", &["volume", "backup", "create", volume]).ok();
                 assert!(output.contains("consistency: stop"), "{output}");
             });
         }

@@ -1,4 +1,4 @@
-//! Automatic failover of real databases under writes, and the cost of a pass, on ext4 and XFS.
+//! Automatic failover of real databases under writes, and the cost of a refresh, on ext4 and XFS.
 
 use std::hash::{BuildHasher, RandomState};
 use std::time::{Duration, Instant};
@@ -11,12 +11,12 @@ use crate::volumes::{data_dir, mount_volume_dir, wait_on};
 /// Environment variable that overrides [`DEFAULT_ROUNDS`].
 const ROUNDS_VAR: &str = "SWARM_STANDBY_ROUNDS";
 const DEFAULT_ROUNDS: u64 = 50;
-/// Upper bound of the random delay between the start of a pass and a fault.
+/// Upper bound of the random delay between the start of a refresh and a fault.
 const MAX_FAULT_DELAY_MS: u64 = 800;
 const TIMEOUT: Duration = Duration::from_secs(240);
 const WORKERS: [&str; 2] = ["w1", "w2"];
 
-/// Size of the file whose passes are measured, in bytes.
+/// Size of the file whose refreshes are measured, in bytes.
 const FILE_SIZE: u64 = 2 << 30;
 
 /// Shell commands that use a database, which stores the numbers 1, 2, 3 and so on.
@@ -118,7 +118,7 @@ fn run_rounds(filesystem: &str) {
 
     for round in 0..rounds {
         let [source, standby] = if round.is_multiple_of(2) { WORKERS } else { ["w2", "w1"] };
-        let promised = wait_for_next_pass(&cluster, source);
+        let promised = wait_for_next_refresh(&cluster, source);
         let delay = RandomState::new().hash_one(round) % MAX_FAULT_DELAY_MS;
         std::thread::sleep(Duration::from_millis(delay));
 
@@ -128,16 +128,18 @@ fn run_rounds(filesystem: &str) {
     }
 }
 
-/// Waits until a pass is running. Returns transactions that the standby copies already have.
-fn wait_for_next_pass(cluster: &Cluster, source: &str) -> [Ack; 2] {
+/// Waits until a refresh is running. Returns transactions that the standby copies already have.
+fn wait_for_next_refresh(cluster: &Cluster, source: &str) -> [Ack; 2] {
     let promised = DATABASES.map(|database| last_ack(cluster, source, database.name));
     for database in DATABASES {
-        wait_for_pass(cluster, database.name, || {});
+        wait_for_refresh(cluster, database.name, || {});
     }
 
-    eventually_within(TIMEOUT, "a pass is running", || match peak_memory_kb(cluster, &[source]) {
-        0 => Err("no copy process".to_owned()),
-        _ => Ok(()),
+    eventually_within(TIMEOUT, "a refresh is running", || {
+        match peak_memory_kb(cluster, &[source]) {
+            0 => Err("no copy process".to_owned()),
+            _ => Ok(()),
+        }
     });
     promised
 }
@@ -166,7 +168,7 @@ fn check_failover(
     cluster.lab().reconnect(source).unwrap();
     cluster.lab().start(source).unwrap();
     for database in DATABASES {
-        wait_for_pass(cluster, database.name, || {});
+        wait_for_refresh(cluster, database.name, || {});
         discard_kept_copy(cluster, database.name, source);
     }
     summary
@@ -242,8 +244,8 @@ fn first_ack_after_failover(cluster: &Cluster, node: &str, database: &Database, 
     acks[index].clone()
 }
 
-/// Waits for the end of a pass that starts after this call, and calls `observe` in the meantime.
-fn wait_for_pass(cluster: &Cluster, volume: &str, mut observe: impl FnMut()) {
+/// Waits for the end of a refresh that starts after this call, and calls `observe` in the meantime.
+fn wait_for_refresh(cluster: &Cluster, volume: &str, mut observe: impl FnMut()) {
     let now = cluster.run_on_host("m1", "date -u +%Y-%m-%dT%H:%M:%S.%NZ").ok();
     eventually_within(TIMEOUT, &format!("{volume} has a new standby copy"), || {
         observe();
@@ -256,19 +258,19 @@ fn wait_for_pass(cluster: &Cluster, volume: &str, mut observe: impl FnMut()) {
 
 #[test]
 #[ignore = "needs root, databases, postgresql, python3"]
-fn pass_sends_only_changes_on_ext4() {
-    measure_pass("ext4");
+fn refresh_sends_only_changes_on_ext4() {
+    measure_refresh("ext4");
 }
 
 #[test]
 #[ignore = "needs root, databases, mkfs.xfs, postgresql, python3"]
-fn pass_sends_only_changes_on_xfs() {
-    measure_pass("xfs");
+fn refresh_sends_only_changes_on_xfs() {
+    measure_refresh("xfs");
 }
 
-/// Changes 1% of a large file before each pass. Prints the figures of the fourth, which is the first
-/// to update a spare that is two passes old.
-fn measure_pass(filesystem: &str) {
+/// Changes 1% of a large file before each refresh. Prints the figures of the fourth, which is the
+/// first to update a spare that is two refreshes old.
+fn measure_refresh(filesystem: &str) {
     let cluster = start_cluster(filesystem);
 
     // Like a database, the task never stops writing, so without reflinks each pause reads the file.
@@ -288,7 +290,7 @@ fn measure_pass(filesystem: &str) {
         cluster.run_on_host("w1", &change).ok();
         let before = received_bytes(&cluster);
         let start = Instant::now();
-        wait_for_pass(&cluster, "big", || {
+        wait_for_refresh(&cluster, "big", || {
             memory_kb = memory_kb.max(peak_memory_kb(&cluster, &WORKERS))
         });
         measurement = (received_bytes(&cluster) - before, start.elapsed());

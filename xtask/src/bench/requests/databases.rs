@@ -26,10 +26,11 @@ pub struct Redis;
 impl Database for Redis {
     const NAME: &'static str = "Redis";
     const WORKLOADS: &'static [Workload] = &[
-        Workload { clients: 1, reconnects: false, requests: 8_000 },
-        Workload { clients: 50, reconnects: false, requests: 25_000 },
+        Workload { clients: 1, reconnects: false, requests: 8_000, kilobytes: None },
+        Workload { clients: 50, reconnects: false, requests: 25_000, kilobytes: None },
+        Workload { clients: 1, reconnects: false, requests: 4_000, kilobytes: Some(8) },
         // All paths together stay below the number of ephemeral ports.
-        Workload { clients: 1, reconnects: true, requests: 2_500 },
+        Workload { clients: 1, reconnects: true, requests: 2_500, kilobytes: None },
     ];
 
     fn start(netns: Netns, settings: &Settings) -> Result<Server> {
@@ -40,7 +41,12 @@ impl Database for Redis {
 
     fn load(route: &Route, workload: Workload, _: &Settings) -> Result<Sample> {
         let mut command = route.client_command("redis-benchmark");
-        command.args(["--csv", "-t", "get", "-h", &route.address, "-p", &route.port.to_string()]);
+        command.args(["--csv", "-h", &route.address, "-p", &route.port.to_string()]);
+        match workload.kilobytes {
+            // `-r 1` selects another key than that of the other workloads, which has no value.
+            Some(size) => command.args(["-t", "set,get", "-r", "1", "-d", &format!("{size}000")]),
+            None => command.args(["-t", "get"]),
+        };
         command.args(["-c", &workload.clients.to_string(), "-n", &workload.requests.to_string()]);
         command.args(["-k", if workload.reconnects { "0" } else { "1" }]);
 
@@ -65,8 +71,8 @@ pub struct Postgres;
 impl Database for Postgres {
     const NAME: &'static str = "PostgreSQL";
     const WORKLOADS: &'static [Workload] = &[
-        Workload { clients: 1, reconnects: false, requests: 4_000 },
-        Workload { clients: 16, reconnects: false, requests: 9_600 },
+        Workload { clients: 1, reconnects: false, requests: 4_000, kilobytes: None },
+        Workload { clients: 16, reconnects: false, requests: 9_600, kilobytes: None },
     ];
 
     fn start(netns: Netns, settings: &Settings) -> Result<Server> {

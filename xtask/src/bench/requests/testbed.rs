@@ -28,15 +28,19 @@ pub enum Network {
     /// Created without options. This project encrypts it, and Docker does not.
     Default,
     Plain,
+    /// Like the default one, after `cluster update --inline-encryption` in this project's cluster.
+    Inline,
 }
 
 impl Network {
-    pub const ALL: [Self; 2] = [Self::Default, Self::Plain];
+    /// Inline encryption is last, because it applies to the whole cluster.
+    pub const ALL: [Self; 3] = [Self::Default, Self::Plain, Self::Inline];
 
     pub fn name(self) -> &'static str {
         match self {
             Self::Default => "default",
             Self::Plain => "plain",
+            Self::Inline => "inline",
         }
     }
 
@@ -45,7 +49,7 @@ impl Network {
     fn paths(self) -> &'static [Path] {
         match self {
             Self::Default => &[Path::Task, Path::VirtualIp, Path::PublishedPort],
-            Self::Plain => &[Path::Task, Path::VirtualIp],
+            Self::Plain | Self::Inline => &[Path::Task, Path::VirtualIp],
         }
     }
 }
@@ -108,6 +112,11 @@ impl Testbed {
         let name = format!("bench-{}", network.name());
         let prefix = format!("10.211.{}.", network as u8);
         let is_published = system.can_balance() && network.paths().contains(&Path::PublishedPort);
+
+        if network == Network::Inline && system.name() == SUBJECT {
+            let update = ["cluster", "update", "--inline-encryption"];
+            process::capture(&mut system.cli_command(&update)?)?;
+        }
 
         let mut create = system.cli_command(&["network", "create", "--driver=overlay"])?;
         create.arg(format!("--subnet={prefix}0/24"));
@@ -209,7 +218,7 @@ impl Links {
     /// Returns the testbed that is the floor for this project's network of that kind.
     pub fn testbed(&self, network: Network) -> Testbed {
         let [client, server] = self.holders.each_ref().map(|holder| Netns(holder.pid()));
-        let addresses = if network == Network::Default { TUNNEL_ADDRESSES } else { LINK_ADDRESSES };
+        let addresses = if network == Network::Plain { LINK_ADDRESSES } else { TUNNEL_ADDRESSES };
 
         let address = addresses[1].to_owned();
         let route = Route { paths: network.paths(), client, address, port: PORT };

@@ -19,7 +19,9 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("client", &["api", "support"]),
     ("docker-api", &["api", "support", "overlay-net", "engine", "client"]),
     ("web-ui", &["api", "support", "client"]),
-    ("ctl", &["api", "support", "client", "web-ui"]),
+    ("docker-source", &["api", "support", "client"]),
+    ("lab", &["support"]),
+    ("ctl", &["api", "support", "client", "web-ui", "docker-source", "lab"]),
     (
         "features",
         &[
@@ -32,6 +34,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "engine",
             "agent",
             "client",
+            "docker-source",
         ],
     ),
     (

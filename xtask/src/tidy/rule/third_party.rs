@@ -75,6 +75,7 @@ const ASYNC_PACKAGES: &[&str] = &[
     "swarm-provision",
     "swarm-proxy-protocol",
     "swarm-raft-store",
+    "swarm-request-target",
     "swarm-rpc",
     "swarm-sandbox",
     "swarm-scan",

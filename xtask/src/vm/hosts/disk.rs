@@ -9,7 +9,6 @@ use std::process::Command;
 use anyhow::{Context, Result};
 
 use crate::setup::apt;
-use crate::vm::kernel;
 use crate::{process, setup, workspace};
 
 const SCRIPT: &str = "tests/vm/hosts/image.sh";
@@ -37,8 +36,7 @@ impl Image {
 }
 
 /// Returns the image in `cache`, and builds it first if the script or the kernel has changed.
-pub fn fetch(cache: &Path) -> Result<Image> {
-    let kernel = kernel::fetch(cache)?;
+pub fn fetch(cache: &Path, kernel: PathBuf) -> Result<Image> {
     let script = workspace::root().join(SCRIPT);
 
     let mut hasher = DefaultHasher::new();

@@ -74,7 +74,10 @@ fn run_checks(cluster: &Cluster, new_bin_dir: &Path, report: &Report) -> Result<
     let notes = report.require("the tutorial's stack deploys", || Notes::deploy(cluster))?;
 
     let suite = Suite { cluster, report, site: &site, notes: &notes };
-    let Site { old_version, new_version, .. } = &site;
+    let Site { old_version, patch_version, new_version, .. } = &site;
+    suite.step("patch", patch_version, || process::run(&mut suite.upgrade_to(patch_version)))?;
+    suite.step("patch rollback", old_version, || suite.swarmctl("cluster upgrade rollback"))?;
+
     suite.step("crashing release", old_version, || suite.attempt_crashing_release())?;
     suite.step("upgrade", new_version, || process::run(&mut suite.upgrade_to(new_version)))?;
     suite.step("rollback", old_version, || suite.swarmctl("cluster upgrade rollback"))?;

@@ -11,12 +11,11 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
+use swarm_request_target::{Escaped, SharedFraming};
 use tokio::io::AsyncWriteExt;
 use tokio::sync::oneshot;
 
 use super::context::ConnectionContext;
-use super::escape::Escaped;
-use super::escape::http1::{RequestLines, SharedFraming};
 use super::exchange::HttpConnection;
 use super::handshake::Session;
 use crate::body::Body;
@@ -35,7 +34,7 @@ pub async fn serve(
     let http = HttpConnection::new(context.clone(), session.server_name);
     let framing = SharedFraming::default();
     let interim = interim::Queue::default();
-    let transport = Escaped::new(session.transport, RequestLines::new(framing.clone()));
+    let transport = Escaped::new(session.transport, framing.clone());
     let transport = interim::Writer::new(transport, interim.clone());
 
     let service = service_fn(move |mut request: Request<Incoming>| {

@@ -16,8 +16,6 @@ use tokio::sync::oneshot;
 
 use self::interim::Responder;
 use super::context::ConnectionContext;
-use super::escape::Escaped;
-use super::escape::http2::Frames;
 use super::exchange::{Chunk, HttpConnection, ResponseBody};
 use super::handshake::Session;
 use crate::http2_stream::send_body;
@@ -56,7 +54,7 @@ async fn accept_streams(
         .max_send_buffer_size(SEND_BUFFER_BYTES)
         .initial_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-        .handshake::<_, Chunk>(Escaped::new(session.transport, Frames::default()));
+        .handshake::<_, Chunk>(session.transport);
     let mut connection = tokio::select! {
         biased;
         connection = handshake => connection?,

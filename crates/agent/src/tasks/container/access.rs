@@ -2,7 +2,9 @@
 
 use std::path::Path;
 
-use swarm_api::{ContainerSpec, Device, HostAccess, IpcMode, host_access};
+use swarm_api::{
+    ContainerSpec, Device, HostAccess, IpcMode, NodeDescription, host_access, runtime,
+};
 use swarm_engine::{Engine, cdi, spec as engine};
 
 use super::error::SpecError;
@@ -23,6 +25,7 @@ pub(super) fn to_engine_access(spec: &ContainerSpec) -> Result<engine::Container
         uts: sharing(access.uts),
         cgroup: sharing(access.cgroupns),
         cgroup_parent: access.cgroup_parent,
+        runtime: runtime::canonical(&spec.runtime).to_owned(),
         shm: match spec.ipc_mode() {
             IpcMode::Private => engine::SharedMemory::Private,
             IpcMode::Shareable => engine::SharedMemory::Shareable,
@@ -68,6 +71,13 @@ pub(super) fn use_shared_shm(spec: &mut engine::ContainerSpec) {
         }
         true
     });
+}
+
+/// Adds the names of the engine's registered runtimes to `description`.
+pub(super) fn with_runtimes(mut description: NodeDescription, engine: &Engine) -> NodeDescription {
+    let names = engine.runtime_config().runtimes.iter().map(|runtime| runtime.name.clone());
+    description.engine.get_or_insert_default().runtimes = names.collect();
+    description
 }
 
 /// Returns the names of this node's CDI devices.

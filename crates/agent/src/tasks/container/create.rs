@@ -1,6 +1,7 @@
 //! Creates a task's container in a private user namespace or in the host's.
 
 use std::net::IpAddr;
+use std::sync::atomic::Ordering;
 
 use swarm_api::Userns;
 use swarm_engine::EngineError;
@@ -133,8 +134,7 @@ impl ContainerController {
             .await
             .map_err(fatal)?;
 
-        let host_gateway = self.node.networks.sandboxes().network_defaults().host_gateway;
-        let host_gateway = host_gateway.map(|address| address.to_string());
+        let host_gateway = self.host_gateway().await.map(|address| address.to_string());
         let node_address = host_gateway.as_ref().unwrap_or(&self.node.node_info.data_path_addr);
         spec.hosts = spec::parse_hosts(self.container_spec()?, node_address).map_err(fatal)?;
 
@@ -148,6 +148,22 @@ impl ContainerController {
         spec.memory_group = resources::memory_group(&self.task);
         spec.volume_copies = crate::volumes::required_copies(&self.task.volumes);
         Ok(spec)
+    }
+
+    /// Returns the address that `host-gateway` resolves to, or `None` for the node's own address.
+    async fn host_gateway(&self) -> Option<IpAddr> {
+        let sandboxes = self.node.networks.sandboxes();
+        let configured = sandboxes.network_defaults().host_gateway;
+        // The host has 172.17.0.1 only while it has a network, which such a task does not ensure.
+        let is_on_host = self.task.spec.as_deref().is_some_and(spec::uses_host_network);
+        let has_entries = self.container_spec().is_ok_and(|spec| !spec.hosts.is_empty());
+        if configured.is_some() || is_on_host || !has_entries {
+            return configured;
+        }
+
+        // The node's own address also leads to the host, so an error need not fail the task.
+        let alias = sandboxes.net().await.ok()?.host_alias().await.ok()?;
+        alias.map(IpAddr::V4)
     }
 
     /// Creates the sandbox and the container, in a private user namespace if `userns` is set.
@@ -187,6 +203,10 @@ impl ContainerController {
                 EngineError::InsufficientSpace(shortage)
                 | EngineError::Image(ImageError::InsufficientSpace(shortage)),
             ) => Err(self.disk_space_error(&shortage).into()),
+            Err(error @ EngineError::NotExecutable { .. }) => {
+                self.command_not_executable.store(true, Ordering::SeqCst);
+                Err(StepError::from(error).into())
+            }
             Err(error) => Err(StepError::from(error).into()),
         }
     }

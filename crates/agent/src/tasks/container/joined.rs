@@ -52,6 +52,7 @@ impl ContainerController {
                 join_network(spec, &other, pid);
             }
             if service == access.pid_service {
+                other.plan().check_joinable().map_err(fatal)?;
                 if let Some(exposed) = exposed_access(&self.task, &task, has_user_namespace(pid)) {
                     return Err(fatal(format!(
                         "cannot join the PID namespace of {service}, which would expose {exposed} \

@@ -18,6 +18,7 @@ use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::ContainerController;
+use crate::tasks::controller::{TaskController, desired_networks};
 
 /// Time for which a task that need not listen still waits for its port. Without it, scaling up would
 /// send connections to a server that is about to listen.
@@ -65,6 +66,8 @@ impl ContainerController {
         let started_at = Instant::now();
 
         loop {
+            self.join_added_networks().await;
+
             // A health check replaces the ports, and a task that has been ready needs no new proof.
             let is_restarted = self.is_restarted.load(Ordering::SeqCst);
             let mut check = self.readiness_check();
@@ -94,6 +97,22 @@ impl ContainerController {
             let poll_interval = (waited / POLL_DIVISOR).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL);
             let is_retry = result.late || result.http_statuses.iter().any(|status| *status != 0);
             sleep(if is_retry { RETRY_INTERVAL } else { poll_interval }).await;
+        }
+    }
+
+    /// Joins the ingress network if the service gets its first route while the task is starting.
+    /// The task could not pass the request of that route otherwise.
+    async fn join_added_networks(&self) {
+        let assignments = self.node.assignments.borrow().clone().unwrap_or_default();
+        let Some(assigned) = assignments.tasks.get(self.task.id()) else { return };
+
+        let networks = desired_networks(assigned);
+        if networks.iter().any(|network| network.dynamic)
+            && networks != self.networks()
+            && let Err(error) = self.set_networks(&networks).await
+        {
+            // The task's actor tries again once the task is running.
+            tracing::warn!(task = %self.task.id, %error, "failed to connect starting task");
         }
     }
 

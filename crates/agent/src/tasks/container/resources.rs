@@ -8,8 +8,10 @@ use swarm_spec::volume::tmpfs;
 
 use super::spec::non_empty;
 
-/// Value of a swap limit that means no limit.
+/// Value of a swap or process limit that means no limit.
 const UNLIMITED: i64 = -1;
+/// The highest process limit that the kernel accepts.
+const PID_MAX_LIMIT: i64 = 1 << 22;
 
 /// Returns the limits of the task's container. Performs no I/O.
 pub(super) fn to_engine_resources(task: &TaskSpec) -> Resources {
@@ -51,7 +53,7 @@ pub(super) fn to_engine_resources(task: &TaskSpec) -> Resources {
         memory_swap,
         swappiness: options.memory_swappiness.map(u64::from),
         oom_kill_disable: options.oom_kill_disable,
-        pids: Some(limits.pids).filter(|pids| *pids > 0),
+        pids: pids_limit(limits.pids),
         blkio_weight: u16::try_from(options.blkio_weight).ok().filter(|weight| *weight > 0),
         block_io: options.blkio_devices.iter().flat_map(device_limits).collect(),
     }
@@ -72,6 +74,15 @@ pub(super) fn memory_group(task: &Task) -> Option<MemoryGroupMember> {
 
     let name = stack::namespace(task.service_annotations.as_ref()).to_owned();
     Some(MemoryGroupMember { name, volume_bytes })
+}
+
+/// Converts a process limit. 0 selects the engine's default, and a negative value removes the limit.
+fn pids_limit(requested: i64) -> Option<i64> {
+    match requested {
+        0 => None,
+        1..=PID_MAX_LIMIT => Some(requested),
+        _ => Some(UNLIMITED),
+    }
 }
 
 fn positive(value: i64) -> Option<u64> {
@@ -148,5 +159,10 @@ mod tests {
         assert_eq!(actual.memory_swap, Some(64));
         let limit = DeviceLimit { kind: LimitKind::WriteIops, path: "/dev/sda".into(), value: 7 };
         assert_eq!(actual.block_io, [limit]);
+    }
+
+    #[test]
+    fn negative_pids_limit_removes_the_default() {
+        assert_eq!([0, 9, -1, i64::MAX].map(pids_limit), [None, Some(9), Some(-1), Some(-1)]);
     }
 }

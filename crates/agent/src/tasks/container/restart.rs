@@ -4,7 +4,7 @@ use swarm_engine::spec::RemoveVolumes;
 
 use super::ContainerController;
 use super::userns::Selection;
-use crate::tasks::controller::{Controller, StepError};
+use crate::tasks::controller::{StepError, TaskController};
 
 impl ContainerController {
     /// Sets up the sandbox again. The container keeps its files and logs if possible, and is then

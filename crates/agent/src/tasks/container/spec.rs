@@ -185,7 +185,7 @@ fn parse_host(line: &str, node_address: &str) -> Option<(IpAddr, String)> {
 }
 
 /// Returns whether the task uses the host network, and therefore the host's hostname.
-fn uses_host_network(task: &swarm_api::TaskSpec) -> bool {
+pub fn uses_host_network(task: &swarm_api::TaskSpec) -> bool {
     task.networks.first().is_some_and(|network| network.target == "host")
 }
 

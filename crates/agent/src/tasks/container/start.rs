@@ -16,7 +16,7 @@ use crate::tasks::lease;
 /// Follows the failure of a health check, which looks the same for a slow start as for a broken one.
 const NEVER_HEALTHY: &str = "the check has never passed: raise its start period if the application starts slowly, or its \
      timeout if the check itself is slow";
-/// Follows the failure of a health check that exits with 126 or 127, as a shell does in that case.
+/// Follows the failure of a health check that cannot start, or whose shell exits with 126 or 127.
 const CANNOT_RUN: &str =
     "the check's command is missing or cannot run: correct it, or add it to the image";
 /// Time to wait for the engine to notice that a container has exited, in case a hook failed only
@@ -137,8 +137,8 @@ impl ContainerController {
     /// Returns the remedy for a health check that has never passed.
     fn unhealthy_remedy(&self) -> &'static str {
         let Some(container) = self.find_container() else { return NEVER_HEALTHY };
-        match container.health_log.checks.back().map(|check| check.code) {
-            Some(126 | 127) => CANNOT_RUN,
+        match container.health_log.checks.back() {
+            Some(check) if check.is_not_executable || matches!(check.code, 126 | 127) => CANNOT_RUN,
             _ => NEVER_HEALTHY,
         }
     }

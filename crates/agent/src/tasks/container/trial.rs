@@ -17,7 +17,7 @@ use swarm_engine::{HealthState, LogOptions};
 use tokio_util::sync::CancellationToken;
 
 use super::{ContainerController, NodeContext, NodeExecutor, fatal};
-use crate::tasks::controller::{Controller, StepError};
+use crate::tasks::controller::{StepError, TaskController};
 
 /// Number of log lines that are returned for a container that has exited.
 const OUTPUT_LINES: u64 = 10;

@@ -23,7 +23,7 @@ struct FakeController {
     shutdown_lock: tokio::sync::Mutex<()>,
 }
 
-impl Controller for FakeController {
+impl TaskController for FakeController {
     fn prepare(&self) -> BoxFuture<'_, Result<(), StepError>> {
         Box::pin(async move { Ok(()) })
     }

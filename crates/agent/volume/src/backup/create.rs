@@ -10,7 +10,7 @@ use super::upload::Upload;
 use super::{DATA_DIR, order, restic, shrink};
 use crate::control::Control;
 use crate::copy;
-use crate::job::{ErrorKind, Event, Passes, Repository, Snapshot};
+use crate::job::{ErrorKind, Event, Repository, Rounds, Snapshot};
 
 /// Unit of `stx_blocks`, in bytes.
 const BLOCK_SIZE: u64 = 512;
@@ -19,7 +19,7 @@ const BLOCK_SIZE: u64 = 512;
 pub struct CreateOptions {
     pub hostname: String,
     pub consistency: String,
-    pub passes: Passes,
+    pub rounds: Rounds,
     pub accept_shrink: bool,
 }
 
@@ -48,8 +48,8 @@ pub fn create(
     let parent = earlier.iter().rfind(has_same_method).map(|backup| backup.id.clone());
 
     let mut upload = Upload::new(repository, parent, control)?;
-    if options.passes == Passes::UntilFinalize {
-        upload.run_live_passes()?;
+    if options.rounds == Rounds::UntilFinalize {
+        upload.run_live_rounds()?;
         control.emit(&Event::Converged);
         control.wait_for_finalize();
     }
@@ -61,7 +61,7 @@ pub fn create(
 
     let now = Timestamp::now();
     let tags = tags(options, &earlier, &repository.owner, now)?;
-    let draft_id = upload.run_final_pass(tags)?;
+    let draft_id = upload.run_final_round(tags)?;
     let backup = publish(repository, &draft_id, &options.hostname, now)?;
     Ok(backup.summarize(&repository.owner))
 }

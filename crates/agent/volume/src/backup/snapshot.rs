@@ -50,7 +50,7 @@ pub enum Tag {
     Consistency,
     /// Bytes that the files occupied on the disk.
     DiskUsage,
-    /// Bytes that the earlier passes of the backup have added to the repository.
+    /// Bytes that the earlier rounds of the backup have added to the repository.
     AddedEarlier,
     /// Replaces the time for sorting, in nanoseconds since the Unix epoch.
     Position,

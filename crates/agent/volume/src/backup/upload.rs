@@ -1,10 +1,10 @@
-//! The passes of a backup. Each one runs `restic backup`, and stores a draft.
+//! The rounds of a backup. Each one runs `restic backup`, and stores a draft.
 //!
 //! restic does not read a file whose size, timestamps and inode number are the same as in the
-//! *parent* snapshot. That makes the final pass short, but the parent must not have a file that can
-//! change unnoticed. For example, a database writes to a mapped page while a live pass reads the
-//! file, and writes to the page again afterwards. Only the first write sets the file's timestamps.
-//! `copy::stamp` has the rule for such files.
+//! *parent* snapshot. That makes the final round short, but the parent must not have a file that
+//! can change unnoticed. For example, a database writes to a mapped page while a live round reads
+//! the file, and writes to the page again afterwards. Only the first write sets the file's
+//! timestamps. `copy::stamp` has the rule for such files.
 
 use std::fs::{self, File};
 use std::io;
@@ -19,26 +19,26 @@ use crate::control::Control;
 use crate::copy::{self, stamp};
 use crate::job::{ErrorKind, Event, Repository};
 
-/// A live pass that takes longer is repeated, because much may have changed in the meantime.
-const SHORT_PASS: Duration = Duration::from_secs(10);
-const MAX_LIVE_PASSES: usize = 3;
+/// A live round that takes longer is repeated, because much may have changed in the meantime.
+const SHORT_ROUND: Duration = Duration::from_secs(10);
+const MAX_LIVE_ROUNDS: usize = 3;
 /// Maximum number of files that are removed from a draft. restic compares each with every file.
 const MAX_RECENT_FILES: usize = 2000;
 const PATTERN_FILE: &str = "/tmp/recent-files";
 
-/// The state that the passes of one backup share.
+/// The state that the rounds of one backup share.
 pub struct Upload<'a> {
     repository: &'a Repository,
     control: &'a Control,
     volume: File,
-    /// Whether the filesystem's timestamps reveal every change. If not, each pass reads all files.
+    /// Whether the filesystem's timestamps reveal every change. If not, each round reads all files.
     has_reliable_stamps: bool,
     parent_id: Option<String>,
-    /// Bytes that the passes have added to the repository.
+    /// Bytes that the rounds have added to the repository.
     added_bytes: u64,
 }
 
-/// The result of a pass.
+/// The result of a round.
 struct Draft {
     id: String,
     /// The first file that the draft lacks, or has only in part.
@@ -56,9 +56,9 @@ impl<'a> Upload<'a> {
         Ok(Self { repository, control, volume, has_reliable_stamps, parent_id, added_bytes: 0 })
     }
 
-    /// Uploads the files while they are in use, until little remains for the final pass.
-    pub fn run_live_passes(&mut self) -> Result<()> {
-        for _ in 0..MAX_LIVE_PASSES {
+    /// Uploads the files while they are in use, until little remains for the final round.
+    pub fn run_live_rounds(&mut self) -> Result<()> {
+        for _ in 0..MAX_LIVE_ROUNDS {
             if self.control.should_finalize() {
                 break;
             }
@@ -67,13 +67,13 @@ impl<'a> Upload<'a> {
             let reliable_before = stamp::window_start();
             let is_synced = rustix::fs::syncfs(&self.volume).is_ok();
 
-            // Errors are expected while the files change. The final pass reports those that last.
-            let draft = self.run_pass(Vec::new())?;
+            // Errors are expected while the files change. The final round reports those that last.
+            let draft = self.run_round(Vec::new())?;
             if is_synced && let Some(id) = self.remove_recent_files(draft.id, reliable_before)? {
                 self.parent_id = Some(id);
             }
 
-            if start.elapsed() < SHORT_PASS {
+            if start.elapsed() < SHORT_ROUND {
                 break;
             }
         }
@@ -81,13 +81,13 @@ impl<'a> Upload<'a> {
     }
 
     /// Returns the ID of a draft that has all files.
-    pub fn run_final_pass(&mut self, tags: Vec<String>) -> Result<String> {
-        let mut draft = self.run_pass(tags.clone())?;
+    pub fn run_final_round(&mut self, tags: Vec<String>) -> Result<String> {
+        let mut draft = self.run_round(tags.clone())?;
 
         // After a repair, restic also reports an error for each lost file that it stores again.
         if draft.error.is_some() {
             self.parent_id = Some(draft.id);
-            draft = self.run_pass(tags)?;
+            draft = self.run_round(tags)?;
         }
 
         match draft.error {
@@ -96,7 +96,7 @@ impl<'a> Upload<'a> {
         }
     }
 
-    fn run_pass(&mut self, mut tags: Vec<String>) -> Result<Draft> {
+    fn run_round(&mut self, mut tags: Vec<String>) -> Result<Draft> {
         tags.push(Tag::Cluster.with(&self.repository.owner));
         tags.push(Tag::AddedEarlier.with(self.added_bytes));
         let tags = tags.join(",");
@@ -135,7 +135,8 @@ impl<'a> Upload<'a> {
 
     /// Returns a draft that can be a parent: one without the files that have changed since
     /// `reliable_before`, in seconds since the Unix epoch. Their data stays in the repository, so the
-    /// next pass reads them but uploads only the differences. Returns `None` if that is not possible.
+    /// next round reads them but uploads only the differences. Returns `None` if that is not
+    /// possible.
     fn remove_recent_files(&self, id: String, reliable_before: i64) -> Result<Option<String>> {
         let mut patterns = Vec::new();
         copy::for_each_file(Path::new(DATA_DIR), |path, stat| {

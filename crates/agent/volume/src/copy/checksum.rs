@@ -13,13 +13,13 @@ use super::metadata::file_type;
 use super::protocol::{CHUNK_SIZE, Extent};
 use super::root::Root;
 use super::source::SourceFile;
-use super::walk::{Step, Walk};
+use super::walk::{Liveness, Step, Walk};
 
 static ZERO_CHUNK: [u8; CHUNK_SIZE as usize] = [0; CHUNK_SIZE as usize];
 
 /// Returns the checksum of a tree that is not changing, in hexadecimal.
 pub fn run(root: &Root) -> Result<String> {
-    let mut walk = Walk::new(root, false)?;
+    let mut walk = Walk::new(root, Liveness::Idle)?;
     let mut buffer = vec![0; CHUNK_SIZE as usize];
     let mut sum = [0u8; blake3::OUT_LEN];
 

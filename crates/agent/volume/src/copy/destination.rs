@@ -16,10 +16,11 @@ use super::error::{Context, Error, Result};
 use super::metadata::{self, Inode, file_type};
 use super::protocol::{Entry, Kind, Metadata, Special};
 use super::root::{self, DIRECTORY, Root};
+use super::walk::Liveness;
 
 /// Maximum number of entries in a directory and its ancestors. Each takes 8 bytes.
 const MAX_OPEN_ENTRIES: usize = 8_000_000;
-/// Maximum number of inodes with several links that a pass reuses. Others are copied again.
+/// Maximum number of inodes with several links that a round reuses. Others are copied again.
 const MAX_REUSED_LINKS: usize = 900_000;
 /// Permissions of a new inode until its metadata is set.
 const PRIVATE: Mode = Mode::RWXU;
@@ -56,10 +57,10 @@ struct Level {
     first_name: usize,
 }
 
-/// One pass over the destination.
+/// One round over the destination.
 pub struct Destination<'a> {
     root: &'a Root,
-    is_live: bool,
+    liveness: Liveness,
     stack: Vec<Level>,
     /// Randomly keyed hashes of the names that were applied in the directories of `stack`.
     names: Vec<u64>,
@@ -70,13 +71,13 @@ pub struct Destination<'a> {
 }
 
 impl<'a> Destination<'a> {
-    /// Starts a pass in the root directory.
-    pub fn new(root: &'a Root, is_live: bool) -> Result<Self> {
+    /// Starts a round in the root directory.
+    pub fn new(root: &'a Root, liveness: Liveness) -> Result<Self> {
         let fd = root.open(Path::new(""), DIRECTORY)?;
         let stack = vec![Level { fd, path: PathBuf::new(), first_name: 0 }];
         Ok(Self {
             root,
-            is_live,
+            liveness,
             stack,
             names: Vec::new(),
             hasher: RandomState::new(),
@@ -116,7 +117,7 @@ impl<'a> Destination<'a> {
             Kind::HardLink(target) => match place.hard_link(target) {
                 // A changing directory can list a name twice, so a later entry may have replaced
                 // the target.
-                Err(error) if self.is_live && error.is_race() => {}
+                Err(error) if self.liveness == Liveness::Live && error.is_race() => {}
                 result => result?,
             },
         }

@@ -9,7 +9,7 @@ use crate::job::{ErrorKind, JobError};
 
 pub type Result<T> = std::result::Result<T, Error>;
 
-/// Reason why a copy or one of its passes ended early. Paths are relative to the volume.
+/// Reason why a copy or one of its rounds ended early. Paths are relative to the volume.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("failed to {operation} {:?}: {source}", Path::new("/").join(path))]
@@ -35,7 +35,7 @@ pub enum Error {
     Inodes { needed: u64, available: u64 },
     #[error("the filesystem does not support reflinks: {0}")]
     NoReflinks(Errno),
-    #[error("the live pass was canceled in order to start the final pass")]
+    #[error("the live round was canceled in order to start the final round")]
     Canceled,
 }
 

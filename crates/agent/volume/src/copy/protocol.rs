@@ -1,8 +1,8 @@
 //! Messages of a transfer. Each is a Protocol Buffers message that follows its length as a
 //! little-endian `u32`.
 //!
-//! The sender starts with [`Request::Announce`]. Each pass is [`Request::Begin`], the entries of
-//! the tree in depth-first order, and [`Request::End`]. A new `Begin` cancels an incomplete pass.
+//! The sender starts with [`Request::Announce`]. Each round is [`Request::Begin`], the entries of
+//! the tree in depth-first order, and [`Request::End`]. A new `Begin` cancels an incomplete round.
 //!
 //! The receiver responds to each regular file with a [`Status`], and queues the file unless it is
 //! current. Requests for contents apply to the oldest queued file, until [`Request::Close`]. The
@@ -36,9 +36,9 @@ pub struct RequestFrame {
 pub enum Request {
     #[prost(message, tag = "1")]
     Announce(Announcement),
-    /// Starts a pass in the root directory. The response is [`Response::Started`].
+    /// Starts a round in the root directory. The response is [`Response::Started`].
     #[prost(message, tag = "2")]
-    Begin(Pass),
+    Begin(Round),
     /// Adds an entry to the current directory.
     #[prost(message, tag = "3")]
     Entry(Entry),
@@ -54,7 +54,7 @@ pub enum Request {
     Hole(Extent),
     #[prost(message, tag = "8")]
     Close(Close),
-    /// Completes the pass, and states whether the copy has converged. The response is
+    /// Completes the round, and states whether the copy has converged. The response is
     /// [`Response::Ended`].
     #[prost(bool, tag = "9")]
     End(bool),
@@ -73,7 +73,7 @@ pub struct ResponseFrame {
 /// Message from the receiver.
 #[derive(Clone, PartialEq, Oneof)]
 pub enum Response {
-    /// Number of the pass to which the following responses belong.
+    /// Number of the round to which the following responses belong.
     #[prost(uint64, tag = "1")]
     Started(u64),
     #[prost(message, tag = "2")]
@@ -81,7 +81,7 @@ pub enum Response {
     /// Concatenated hashes of consecutive blocks, up to the end of the file.
     #[prost(bytes, tag = "3")]
     Hashes(Vec<u8>),
-    /// Number of the completed pass. A final or converged pass is on disk.
+    /// Number of the completed round. A final or converged round is on disk.
     #[prost(uint64, tag = "4")]
     Ended(u64),
 }
@@ -99,7 +99,7 @@ pub struct Announcement {
 
 /// One traversal of the source.
 #[derive(Clone, Copy, PartialEq, Message)]
-pub struct Pass {
+pub struct Round {
     #[prost(uint64, tag = "1")]
     pub number: u64,
     #[prost(bool, tag = "2")]
@@ -124,7 +124,7 @@ pub enum Kind {
     /// A regular file with its current stamp.
     #[prost(bytes, tag = "3")]
     File(Vec<u8>),
-    /// Another name for an earlier entry of the pass, whose path is relative to the root.
+    /// Another name for an earlier entry of the round, whose path is relative to the root.
     #[prost(bytes, tag = "4")]
     HardLink(Vec<u8>),
     #[prost(message, tag = "5")]
@@ -200,7 +200,7 @@ pub struct Data {
 /// End of the contents of a file.
 #[derive(Clone, PartialEq, Message)]
 pub struct Close {
-    /// `None` if the file disappeared during a live pass.
+    /// `None` if the file disappeared during a live round.
     #[prost(message, optional, tag = "1")]
     pub metadata: Option<Metadata>,
     #[prost(uint64, tag = "2")]

@@ -15,16 +15,17 @@ use super::block::{self, Hash};
 use super::destination::{Destination, Slot};
 use super::error::{Context, Error, Result};
 use super::protocol::{
-    CHUNK_SIZE, Close, Data, Entry, Extent, FILE_WINDOW, Kind, MAX_REQUEST_LEN, Pass, Request,
-    RequestFrame, Response, ResponseFrame, Status, VERSION,
+    CHUNK_SIZE, Close, Data, Entry, Extent, FILE_WINDOW, Kind, MAX_REQUEST_LEN, Request,
+    RequestFrame, Response, ResponseFrame, Round, Status, VERSION,
 };
 use super::root::Root;
 use super::stream;
+use super::walk::Liveness;
 use super::walk::{self, PAGE_SIZE, Usage};
 use crate::control::Control;
 use crate::job::Event;
 
-/// Maximum number of stored stamps, which take 52 MB. Every pass compares the contents of the
+/// Maximum number of stored stamps, which take 52 MB. Every round compares the contents of the
 /// remaining files.
 const MAX_STAMPS: usize = 1_800_000;
 /// Maximum number of characters of the sender's error message.
@@ -32,7 +33,7 @@ const MAX_MESSAGE_CHARS: usize = 1000;
 
 const UNEXPECTED: Error = Error::Protocol("unexpected request");
 
-/// Receives passes until the final one is on disk.
+/// Receives rounds until the final one is on disk.
 pub fn run(root: &Root, min_free_bytes: u64, control: &Control) -> Result<()> {
     let mut connection = Connection::open()?;
     let present = walk::measure(root)?;
@@ -51,7 +52,7 @@ pub fn run(root: &Root, min_free_bytes: u64, control: &Control) -> Result<()> {
         connection,
         space,
         progress: Progress::start(control, source.bytes),
-        pass: None,
+        round: None,
         files: VecDeque::new(),
         stamps: HashMap::new(),
         has_converged: false,
@@ -111,7 +112,7 @@ struct Receiver<'a> {
     connection: Connection,
     space: Space<'a>,
     progress: Progress<'a>,
-    pass: Option<(Pass, Destination<'a>)>,
+    round: Option<(Round, Destination<'a>)>,
     /// Files that await their contents, oldest first.
     files: VecDeque<QueuedFile>,
     /// Stamps of the source files that local inodes are exact copies of. Removed before an inode is
@@ -126,7 +127,7 @@ impl<'a> Receiver<'a> {
     fn serve(&mut self) -> Result<()> {
         loop {
             match self.connection.receive()? {
-                Request::Begin(pass) => self.begin(pass)?,
+                Request::Begin(round) => self.begin(round)?,
                 Request::Entry(entry) => self.apply(&entry)?,
                 Request::Leave(metadata) => self.destination()?.leave(&metadata)?,
                 Request::Hash(extent) => self.send_hashes(extent)?,
@@ -147,14 +148,15 @@ impl<'a> Receiver<'a> {
     }
 
     fn destination(&mut self) -> Result<&mut Destination<'a>> {
-        self.pass.as_mut().map(|(_, destination)| destination).ok_or(UNEXPECTED)
+        self.round.as_mut().map(|(_, destination)| destination).ok_or(UNEXPECTED)
     }
 
-    fn begin(&mut self, pass: Pass) -> Result<()> {
+    fn begin(&mut self, round: Round) -> Result<()> {
         self.files.clear();
         self.progress.restart();
-        self.pass = Some((pass, Destination::new(self.root, !pass.is_final)?));
-        self.connection.respond(Response::Started(pass.number))
+        let liveness = if round.is_final { Liveness::Idle } else { Liveness::Live };
+        self.round = Some((round, Destination::new(self.root, liveness)?));
+        self.connection.respond(Response::Started(round.number))
     }
 
     fn apply(&mut self, entry: &Entry) -> Result<()> {
@@ -232,8 +234,8 @@ impl<'a> Receiver<'a> {
     fn close(&mut self, close: &Close) -> Result<()> {
         let file = self.files.pop_front().ok_or(UNEXPECTED)?;
         let Some(metadata) = &close.metadata else {
-            // The file has disappeared from the source, which must not happen in the final pass.
-            let is_live = self.pass.as_ref().is_some_and(|(pass, _)| !pass.is_final);
+            // The file has disappeared from the source, which must not happen in the final round.
+            let is_live = self.round.as_ref().is_some_and(|(round, _)| !round.is_final);
             return if is_live { Ok(()) } else { Err(UNEXPECTED) };
         };
 
@@ -247,30 +249,30 @@ impl<'a> Receiver<'a> {
         Ok(())
     }
 
-    /// Completes the pass and returns it.
-    fn end(&mut self, converged: bool) -> Result<Pass> {
-        let (pass, destination) = self.pass.take().ok_or(UNEXPECTED)?;
+    /// Completes the round and returns it.
+    fn end(&mut self, converged: bool) -> Result<Round> {
+        let (round, destination) = self.round.take().ok_or(UNEXPECTED)?;
         if !destination.is_complete() || !self.files.is_empty() {
-            return Err(Error::Protocol("incomplete pass"));
+            return Err(Error::Protocol("incomplete round"));
         }
         self.progress.complete();
 
         // After convergence, keep the copy on disk, so that the final sync has little to write.
         let is_first_convergence = converged && !self.has_converged;
-        if pass.is_final || is_first_convergence || (converged && self.has_unsynced_files) {
+        if round.is_final || is_first_convergence || (converged && self.has_unsynced_files) {
             rustix::fs::syncfs(self.root).context("sync", "")?;
             self.has_unsynced_files = false;
         }
-        if is_first_convergence && !pass.is_final {
+        if is_first_convergence && !round.is_final {
             self.has_converged = true;
             self.control.emit(&Event::Converged);
         }
 
-        let ended = Response::Ended(pass.number);
+        let ended = Response::Ended(round.number);
         match self.connection.respond(ended).and_then(|()| self.connection.flush()) {
-            // After the final pass, the copy is complete even if the sender is gone.
-            Err(error) if !pass.is_final => Err(error),
-            _ => Ok(pass),
+            // After the final round, the copy is complete even if the sender is gone.
+            Err(error) if !round.is_final => Err(error),
+            _ => Ok(round),
         }
     }
 }

@@ -11,6 +11,7 @@ use super::error::{Context, Error, Result};
 use super::metadata::{self, Inode};
 use super::root::Root;
 use super::source::{Item, Source, SourceFile};
+use super::walk::Liveness;
 use crate::control::Control;
 use crate::job::Event;
 
@@ -21,8 +22,8 @@ pub fn run(from: &Root, to: &Root, control: &Control) -> Result<()> {
     control.emit(&Event::Converged);
     control.wait_for_finalize();
 
-    let mut source = Source::new(from, false)?;
-    let mut destination = Destination::new(to, false)?;
+    let mut source = Source::new(from, Liveness::Idle)?;
+    let mut destination = Destination::new(to, Liveness::Idle)?;
     while let Some(item) = source.next_item()? {
         match item {
             Item::Leave(metadata) => destination.leave(&metadata)?,
@@ -60,6 +61,7 @@ fn create_temp_file(root: &Root) -> Result<OwnedFd> {
 fn clone_file(original: impl AsFd, copy: impl AsFd, path: &Path) -> Result<()> {
     match rustix::fs::ioctl_ficlone(copy, original) {
         // Before Linux 5.18, different mounts of one filesystem also result in `EXDEV`.
+        // https://github.com/torvalds/linux/blob/v6.12/fs/remap_range.c
         Err(errno @ (Errno::NOTSUP | Errno::XDEV | Errno::INVAL | Errno::NOTTY)) => {
             Err(Error::NoReflinks(errno))
         }

@@ -1,4 +1,5 @@
-//! The sending side of a transfer: live passes until the daemon finalizes, and then the final pass.
+//! The sending side of a transfer: live rounds until the daemon finalizes, and then the final
+//! round.
 
 mod connection;
 mod contents;
@@ -9,33 +10,36 @@ use std::time::{Duration, Instant};
 
 use self::connection::Connection;
 use super::error::{Error, Result};
-use super::protocol::{Announcement, CHUNK_SIZE, Close, FILE_WINDOW, Kind, Pass, Request, VERSION};
+use super::protocol::{
+    Announcement, CHUNK_SIZE, Close, FILE_WINDOW, Kind, Request, Round, VERSION,
+};
 use super::root::Root;
 use super::source::{Item, Source, SourceFile};
 use super::stamp::{self, Reliability, Writeback};
+use super::walk::Liveness;
 use super::walk::{self, PAGE_SIZE};
 use crate::control::Control;
 use crate::job::Event;
 
-/// A pass with at most this backlog, in bytes, has converged.
+/// A round with at most this backlog, in bytes, has converged.
 const SMALL_BACKLOG: u64 = 64 << 20;
-/// Number of passes after which the copy has converged regardless of the backlog.
-const MAX_INITIAL_PASSES: u64 = 5;
-/// Minimum pause between passes after convergence.
+/// Number of rounds after which the copy has converged regardless of the backlog.
+const MAX_INITIAL_ROUNDS: u64 = 5;
+/// Minimum pause between rounds after convergence.
 const MIN_PAUSE: Duration = Duration::from_secs(1);
-/// Ratio of that pause to the duration of the previous pass, which limits the load on the source.
+/// Ratio of that pause to the duration of the previous round, which limits the load on the source.
 const PAUSE_FACTOR: u32 = 3;
-/// Maximum time that the first pass waits for reliable stamps, without which the second pass reads
-/// the files again.
+/// Maximum time that the first round waits for reliable stamps, without which the second round
+/// reads the files again.
 const FIRST_SYNC_TIMEOUT: Duration = Duration::from_millis(100);
 /// Number of files after which entries are flushed, so that the receiver works in parallel.
 const FLUSH_INTERVAL: usize = FILE_WINDOW / 8;
 
-/// State of the source's writers during the final pass.
+/// State of the source's writers during the final round.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Writers {
     Stopped,
-    /// They can be thawed at any time, so the daemon must confirm the pass afterwards.
+    /// They can be thawed at any time, so the daemon must confirm the round afterwards.
     Frozen,
 }
 
@@ -47,7 +51,7 @@ pub fn run(root: &Root, writers: Writers, bandwidth_limit: u64, control: &Contro
         control,
         writeback: Writeback::start(root)?,
         connection: Connection::open(bandwidth_limit, control.clone())?,
-        pass: Pass::default(),
+        round: Round::default(),
         backlog: 0,
         buffer: vec![0; CHUNK_SIZE as usize],
     };
@@ -60,8 +64,8 @@ struct Sender<'a> {
     control: &'a Control,
     writeback: Writeback,
     connection: Connection,
-    pass: Pass,
-    /// Work of this pass that another pass would save the final pass, in bytes.
+    round: Round,
+    /// Work of this round that another round would save the final round, in bytes.
     backlog: u64,
     buffer: Vec<u8>,
 }
@@ -72,7 +76,7 @@ impl Sender<'_> {
         let announcement = Announcement { version: VERSION, bytes, inodes };
         self.connection.send(Request::Announce(announcement))?;
 
-        match self.send_live_passes() {
+        match self.send_live_rounds() {
             Ok(()) | Err(Error::Canceled) => {}
             Err(error) => return Err(error),
         }
@@ -83,11 +87,11 @@ impl Sender<'_> {
             self.control.emit(&Event::Captured);
             self.connection.idle(Duration::MAX, || self.control.is_confirmed())?;
         }
-        self.connection.end(self.pass, true)
+        self.connection.end(self.round, true)
     }
 
-    /// Repeats passes until [`Error::Canceled`].
-    fn send_live_passes(&mut self) -> Result<()> {
+    /// Repeats rounds until [`Error::Canceled`].
+    fn send_live_rounds(&mut self) -> Result<()> {
         self.connection.set_live(true);
         self.connection.idle(FIRST_SYNC_TIMEOUT, || !self.writeback.is_starting())?;
 
@@ -97,10 +101,10 @@ impl Sender<'_> {
         loop {
             let start = Instant::now();
             self.send_tree(false)?;
-            converged |= has_converged(self.pass.number, self.backlog, previous_backlog);
+            converged |= has_converged(self.round.number, self.backlog, previous_backlog);
             previous_backlog = self.backlog;
 
-            self.connection.end(self.pass, converged)?;
+            self.connection.end(self.round, converged)?;
             if converged && self.writers == Writers::Frozen {
                 self.control.emit(&Event::Converged);
             }
@@ -111,13 +115,14 @@ impl Sender<'_> {
     }
 
     fn send_tree(&mut self, is_final: bool) -> Result<()> {
-        self.pass = Pass { number: self.pass.number + 1, is_final };
+        self.round = Round { number: self.round.number + 1, is_final };
         self.backlog = 0;
-        self.connection.begin(self.pass)?;
+        self.connection.begin(self.round)?;
 
         // Entries run up to `FILE_WINDOW` files ahead of the contents, which hides the round trip
         // for each file's status.
-        let mut source = Source::new(self.root, !is_final)?;
+        let liveness = if is_final { Liveness::Idle } else { Liveness::Live };
+        let mut source = Source::new(self.root, liveness)?;
         let mut files = VecDeque::<PathBuf>::new();
         let mut file_count = 0usize;
         while let Some(item) = source.next_item()? {
@@ -160,7 +165,7 @@ impl Sender<'_> {
         }
 
         let source = match SourceFile::open(self.root, path) {
-            Err(error) if !self.pass.is_final && error.is_race() => {
+            Err(error) if !self.round.is_final && error.is_race() => {
                 return self.connection.send(Request::Close(Close::default()));
             }
             result => result?,
@@ -169,12 +174,12 @@ impl Sender<'_> {
         let size = source.stat.stx_size;
         let reliability = self.writeback.reliability(&source.stat);
         let sent = contents::send(&mut self.connection, &source, &status, &mut self.buffer)?;
-        if self.pass.is_final {
+        if self.round.is_final {
             source.ensure_unmodified()?;
         }
 
-        // Without a stamp, the next pass reads the file again. If a sync would make the stamp
-        // reliable, another pass saves the final one from reading the whole file.
+        // Without a stamp, the next round reads the file again. If a sync would make the stamp
+        // reliable, another round saves the final one from reading the whole file.
         let (stamp, backlog) = match reliability {
             Reliability::Reliable => (stamp::of(&source.stat).into(), sent),
             Reliability::AwaitingSync => (Vec::new(), walk::allocated_bytes(&source.stat)),
@@ -185,10 +190,10 @@ impl Sender<'_> {
     }
 }
 
-/// Returns whether further passes would not shorten the final pass much: the backlog is small or no
-/// longer shrinks.
-fn has_converged(passes: u64, backlog: u64, previous_backlog: u64) -> bool {
-    backlog <= SMALL_BACKLOG || backlog > previous_backlog / 4 * 3 || passes >= MAX_INITIAL_PASSES
+/// Returns whether further rounds would not shorten the final round much: the backlog is small or
+/// no longer shrinks.
+fn has_converged(rounds: u64, backlog: u64, previous_backlog: u64) -> bool {
+    backlog <= SMALL_BACKLOG || backlog > previous_backlog / 4 * 3 || rounds >= MAX_INITIAL_ROUNDS
 }
 
 #[cfg(test)]
@@ -202,6 +207,6 @@ mod tests {
         assert!(!has_converged(1, GIB, u64::MAX));
         assert!(!has_converged(2, GIB, 2 * GIB));
         assert!(has_converged(2, GIB, GIB));
-        assert!(has_converged(MAX_INITIAL_PASSES, GIB, 2 * GIB));
+        assert!(has_converged(MAX_INITIAL_ROUNDS, GIB, 2 * GIB));
     }
 }

@@ -13,7 +13,7 @@ use super::metadata::{self, Inode, file_type};
 use super::protocol::{Entry, Kind, Metadata, Special};
 use super::root::Root;
 use super::stamp;
-use super::walk::{Step, Walk};
+use super::walk::{Liveness, Step, Walk};
 
 /// Maximum memory for the paths of inodes with hard links that the traversal has not reached yet,
 /// in bytes.
@@ -32,21 +32,21 @@ pub enum Item {
     Leave(Metadata),
 }
 
-/// One pass over the source.
+/// One round over the source.
 pub struct Source<'a> {
     root: &'a Root,
     walk: Walk,
-    is_live: bool,
+    liveness: Liveness,
     /// First path and number of remaining links, by inode.
     links: BTreeMap<InodeId, (Box<[u8]>, u32)>,
     link_table_size: usize,
 }
 
 impl<'a> Source<'a> {
-    /// Starts a pass. A live pass skips entries that change while it reads them.
-    pub fn new(root: &'a Root, is_live: bool) -> Result<Self> {
-        let walk = Walk::new(root, is_live)?;
-        Ok(Self { root, walk, is_live, links: BTreeMap::new(), link_table_size: 0 })
+    /// Starts a round. A live round skips entries that change while it reads them.
+    pub fn new(root: &'a Root, liveness: Liveness) -> Result<Self> {
+        let walk = Walk::new(root, liveness)?;
+        Ok(Self { root, walk, liveness, links: BTreeMap::new(), link_table_size: 0 })
     }
 
     /// Returns the next item, or `None` after the end of the root directory.
@@ -67,7 +67,7 @@ impl<'a> Source<'a> {
                     let name = path.file_name().unwrap_or_default().as_bytes().into();
                     return Ok(Some(Item::Entry(Entry { name, kind: Some(kind) }, path)));
                 }
-                Err(error) if self.is_live && error.is_race() => {}
+                Err(error) if self.liveness == Liveness::Live && error.is_race() => {}
                 Err(error) => return Err(error),
             }
         }
@@ -99,8 +99,8 @@ impl<'a> Source<'a> {
         Ok(Special { metadata, target, device })
     }
 
-    /// Returns the path at which this pass has already visited the inode, or records `path` for its
-    /// other links.
+    /// Returns the path at which this round has already visited the inode, or records `path` for
+    /// its other links.
     fn earlier_link(&mut self, path: &Path, stat: &Statx) -> Result<Option<Vec<u8>>> {
         if stat.stx_nlink < 2 {
             return Ok(None);

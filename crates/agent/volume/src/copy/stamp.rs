@@ -5,7 +5,7 @@
 //! page that is already dirty. A stamp is therefore reliable only if the filesystem was synced well
 //! after the change time and before the file was read: writeback write-protects the pages, so the
 //! next write faults and sets a later change time. Ext4, XFS and Btrfs behave this way. On other
-//! filesystems, and for recently changed files, every pass compares the contents.
+//! filesystems, and for recently changed files, every round compares the contents.
 
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
@@ -55,7 +55,7 @@ pub enum Reliability {
 }
 
 /// Syncs the source's filesystem in the background, so that a slow sync never delays the final
-/// pass.
+/// round.
 pub struct Writeback {
     /// Stamps with an earlier change time are reliable. Seconds since the Unix epoch.
     synced_before: Arc<AtomicI64>,
@@ -92,7 +92,7 @@ impl Writeback {
                 Reliability::Reliable
             }
             Some(requests) if changed_at < window_start() => {
-                // If the thread is busy, the next pass repeats the request.
+                // If the thread is busy, the next round repeats the request.
                 let _ = requests.try_send(());
                 Reliability::AwaitingSync
             }

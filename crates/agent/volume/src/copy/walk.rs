@@ -21,18 +21,25 @@ pub enum Step {
     Leave(PathBuf, Dir),
 }
 
+/// Whether a tree may change while it is read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Liveness {
+    /// Entries that change concurrently are skipped.
+    Live,
+    Idle,
+}
+
 /// A traversal in the order of the directories.
 pub struct Walk {
     stack: Vec<(PathBuf, Dir)>,
-    /// Whether entries that change concurrently are skipped.
-    is_live: bool,
+    liveness: Liveness,
 }
 
 impl Walk {
     /// Starts in the root directory.
-    pub fn new(root: &Root, is_live: bool) -> Result<Self> {
+    pub fn new(root: &Root, liveness: Liveness) -> Result<Self> {
         let dir = Dir::new(root.open(Path::new(""), DIRECTORY)?).context("open", "")?;
-        Ok(Self { stack: vec![(PathBuf::new(), dir)], is_live })
+        Ok(Self { stack: vec![(PathBuf::new(), dir)], liveness })
     }
 
     /// Returns the next step, or `None` after the root was left.
@@ -57,7 +64,7 @@ impl Walk {
                     }
                     return Ok(Some(Step::Entry(path, Box::new(stat))));
                 }
-                Err(error) if self.is_live && error.is_race() => {}
+                Err(error) if self.liveness == Liveness::Live && error.is_race() => {}
                 Err(error) => return Err(error),
             }
         }
@@ -85,7 +92,7 @@ pub struct Usage {
 
 /// Returns the disk usage of a tree that may be changing.
 pub fn measure(root: &Root) -> Result<Usage> {
-    let mut walk = Walk::new(root, true)?;
+    let mut walk = Walk::new(root, Liveness::Live)?;
     let mut bytes = 0.0;
     let mut inodes = 0.0;
 

@@ -3,9 +3,9 @@
 #![cfg(test)]
 
 mod damage;
-mod passes;
 mod process;
 mod retention;
+mod rounds;
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -18,7 +18,7 @@ use std::time::SystemTime;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use rustix::fs::{CWD, FileType, Mode, XattrFlags, lgetxattr, lsetxattr, mknodat};
 use swarm_volume::job::{
-    Bucket, ErrorKind, Expected, Job, JobError, Passes, Repository, Retention, Snapshot, Storage,
+    Bucket, ErrorKind, Expected, Job, JobError, Repository, Retention, Rounds, Snapshot, Storage,
 };
 use swarm_volume::worker::Worker;
 use tempfile::TempDir;
@@ -62,7 +62,7 @@ impl Fixture {
     }
 
     async fn backup(&self) -> Result<Snapshot, JobError> {
-        Ok(run(self.backup_job(Passes::One, false)).await?.remove(0))
+        Ok(run(self.backup_job(Rounds::One, false)).await?.remove(0))
     }
 
     /// Writes a file of 100 kB, and backs up the volume.
@@ -71,13 +71,13 @@ impl Fixture {
         self.backup().await.unwrap()
     }
 
-    fn backup_job(&self, passes: Passes, accept_shrink: bool) -> Job {
+    fn backup_job(&self, rounds: Rounds, accept_shrink: bool) -> Job {
         Job::Backup {
             repository: self.repository.clone(),
             source: self.source.clone(),
             hostname: "n1".into(),
             consistency: self.consistency.into(),
-            passes,
+            rounds,
             accept_shrink,
         }
     }
@@ -349,7 +349,7 @@ async fn shrunk_backup_displaces_nothing_until_it_is_accepted() {
         assert_eq!(fixture.list().await.unwrap(), [complete.clone(), shrunk]);
     }
 
-    let accepted = run(fixture.backup_job(Passes::One, true)).await.unwrap().remove(0);
+    let accepted = run(fixture.backup_job(Rounds::One, true)).await.unwrap().remove(0);
     fixture.forget(1).await.unwrap();
     assert_eq!(fixture.list().await.unwrap(), [accepted]);
 }

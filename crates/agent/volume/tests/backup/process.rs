@@ -10,7 +10,7 @@ async fn start_endless_backup(fixture: &Fixture) -> (Worker, PathBuf) {
     File::create(fixture.source.join(name)).unwrap().set_len(1 << 40).unwrap();
     fixture.prepare().await.unwrap();
 
-    let job = fixture.backup_job(Passes::One, false);
+    let job = fixture.backup_job(Rounds::One, false);
     let mut worker = Worker::start(Path::new(PROGRAM), &job).await.unwrap();
     let event = worker.next_event().await;
     assert!(matches!(event, Event::Progress { .. }), "{event:?}");

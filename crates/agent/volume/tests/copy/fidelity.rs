@@ -73,7 +73,7 @@ async fn preserves_file_types_and_attributes() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn final_pass_removes_stale_and_inherited_attributes() {
+async fn final_round_removes_stale_and_inherited_attributes() {
     let trees = Trees::create();
     populate(&trees.source);
     let mut transfer = Transfer::start(&trees.source, &trees.destination).await;

@@ -4,8 +4,8 @@ use std::fs;
 
 use prost::Message;
 use swarm_volume::copy::protocol::{
-    Announcement, Close, Data, Entry, Extent, FILE_WINDOW, Kind, Metadata, Pass, Request,
-    RequestFrame, Response, ResponseFrame, Special, VERSION,
+    Announcement, Close, Data, Entry, Extent, FILE_WINDOW, Kind, Metadata, Request, RequestFrame,
+    Response, ResponseFrame, Round, Special, VERSION,
 };
 use swarm_volume::job::{ErrorKind, Job, JobError};
 use tokio::io::AsyncWriteExt;
@@ -37,7 +37,7 @@ fn special(name: &str, mode: u32, target: &str) -> Request {
     )
 }
 
-/// Sends the start of a final pass, `requests` and `trailer`. Checks that nothing outside of the
+/// Sends the start of a final round, `requests` and `trailer`. Checks that nothing outside of the
 /// destination changes.
 async fn receive(requests: Vec<Request>, trailer: &[u8]) -> JobError {
     let trees = Trees::create();
@@ -47,7 +47,7 @@ async fn receive(requests: Vec<Request>, trailer: &[u8]) -> JobError {
     let (mut receiver, mut stream) = start(&job).await;
     let prelude = [
         Request::Announce(Announcement { version: VERSION, bytes: 0, inodes: 0 }),
-        Request::Begin(Pass { number: 1, is_final: true }),
+        Request::Begin(Round { number: 1, is_final: true }),
     ];
     let frames = prelude.into_iter().chain(requests).map(|r| RequestFrame { request: Some(r) });
     let bytes: Vec<_> = frames.flat_map(|f| frame(&f)).chain(trailer.iter().copied()).collect();

@@ -5,7 +5,7 @@ mod fidelity;
 mod filesystem;
 mod hostile;
 mod mutation;
-mod passes;
+mod rounds;
 mod space;
 mod transfer;
 mod tree;

@@ -1,4 +1,4 @@
-//! Random changes to the source between and during passes.
+//! Random changes to the source between and during rounds.
 
 use std::fs::{self, File, Permissions};
 use std::io;
@@ -140,7 +140,7 @@ fn copy_is_exact_after_random_changes() {
 
 #[test]
 #[ignore = "needs root, mkfs.xfs"]
-fn concurrent_changes_do_not_fail_live_passes() {
+fn concurrent_changes_do_not_fail_live_rounds() {
     let filesystem = Filesystem::xfs();
     let trees = Trees::create_in(filesystem.path());
     let mut runner = TestRunner::deterministic();

@@ -44,10 +44,10 @@ objects! {
     /// inherited.
     pub struct Healthcheck {
         test: Vec<String> [omitempty],
-        interval: u64 [omitempty],
-        timeout: u64 [omitempty],
-        start_period: u64 [omitempty],
-        start_interval: u64 [omitempty],
-        retries: u32 [omitempty],
+        interval: i64 [omitempty],
+        timeout: i64 [omitempty],
+        start_period: i64 [omitempty],
+        start_interval: i64 [omitempty],
+        retries: i64 [omitempty],
     }
 }

@@ -18,6 +18,7 @@ pub fn runtime_settings(task: &TaskSpec) -> Vec<(&'static str, String)> {
     let ipc = if container.ipc_mode == 0 { "" } else { ipc_mode(container.ipc_mode()) };
 
     settings.extend([
+        ("Runtime", container.runtime.clone()),
         ("Host access", container.host_access_options().join(", ")),
         ("Device rules", access.device_cgroup_rules.join(", ")),
         ("Cgroup parent", access.cgroup_parent),

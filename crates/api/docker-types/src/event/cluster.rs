@@ -1,5 +1,7 @@
 //! Derives Docker's events from changes to cluster objects. The live stream and the history use the
 //! same conversion.
+//!
+//! In Docker: <https://github.com/moby/moby/blob/v28.5.2/daemon/events.go>.
 
 use std::collections::BTreeMap;
 
@@ -190,7 +192,7 @@ fn with_service_changes(
 }
 
 fn service_image(service: &Service) -> &str {
-    let container = service.spec.as_ref().and_then(|spec| spec.container());
+    let container = service.container();
     container.map_or("", |container| &container.image)
 }
 

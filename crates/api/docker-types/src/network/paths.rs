@@ -2,7 +2,7 @@
 //! extensions of Docker's API.
 
 use serde::{Deserialize, Serialize};
-use swarm_api::{Network, Node, TunnelState};
+use swarm_api::{FastPathState, Network, Node, TunnelState};
 
 use super::members::Members;
 use crate::time::rfc3339;
@@ -58,6 +58,31 @@ pub struct PathProbe {
     /// Set only for encrypted networks.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tunnel: Option<Tunnel>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fast_path: Option<FastPath>,
+}
+
+/// State of the fast path to a node.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct FastPath {
+    pub in_use: bool,
+    /// The reason why the fast path is not in use.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub reason: String,
+    pub packets_sent: u64,
+    pub packets_received: u64,
+}
+
+impl From<&FastPathState> for FastPath {
+    fn from(state: &FastPathState) -> Self {
+        Self {
+            in_use: state.fallback_reason.is_empty(),
+            reason: state.fallback_reason.clone(),
+            packets_sent: state.sent_packets,
+            packets_received: state.received_packets,
+        }
+    }
 }
 
 /// State of the WireGuard tunnel to a node.
@@ -105,6 +130,7 @@ pub fn paths(network: &Network, members: &Members<'_>) -> Vec<NetworkPath> {
                 spoofed_frame_accepted: path.accepts_spoofed,
                 path_mtu: path.path_mtu,
                 tunnel: path.tunnel.as_ref().map(Tunnel::from),
+                fast_path: path.fast_path.as_ref().map(FastPath::from),
             };
             entries.push(NetworkPath { from: from.clone(), error: None, probe: Some(probe) });
         }

@@ -50,6 +50,7 @@ objects! {
         cgroup: Extension<ZeroIsUnset<CgroupOptions>> [omitempty],
         pull_policy: Extension<Name<PullPolicy>> [omitempty],
         ipc_mode: Extension<Name<IpcMode>> [omitempty],
+        runtime: Extension<String> [omitempty],
     } + {
         isolation: Name<Isolation>,
     }

@@ -70,6 +70,7 @@ fn inherit_container(container: &mut ContainerSpec, stored: ContainerSpec) {
     container.cgroup.inherit(stored.cgroup);
     container.pull_policy.inherit(stored.pull_policy);
     container.ipc_mode.inherit(stored.ipc_mode);
+    container.runtime.inherit(stored.runtime);
 
     // Clients send the AppArmor mode back, but drop the profile name.
     if let Some(stored) = stored.privileges.and_then(|privileges| privileges.apparmor)

@@ -29,7 +29,8 @@ objects! {
         credential_spec: Unsupported,
     }
 
-    /// The SELinux labels of a container. Only `Disable` is supported.
+    /// The SELinux labels of a container. They have no effect, as in Docker without
+    /// `--selinux-enabled`.
     pub struct SelinuxContext {
         disable: bool,
         user: String,
@@ -51,7 +52,7 @@ objects! {
     }
 }
 
-/// An SELinux context that is present only if labeling is disabled.
+/// An SELinux context, of which the cluster API keeps only whether labeling is disabled.
 #[derive(Debug, Clone, Default, PartialEq, serde::Serialize, serde::Deserialize)]
 #[serde(transparent)]
 pub struct SelinuxDisabled(pub Option<SelinuxContext>);
@@ -64,12 +65,7 @@ impl Mirror for SelinuxDisabled {
     }
 
     fn into_api(self) -> Result<bool> {
-        let SelinuxContext { disable, user, role, r#type, level } = self.0.unwrap_or_default();
-        let labels = [("User", user), ("Role", role), ("Type", r#type), ("Level", level)];
-        match labels.iter().find(|(_, value)| !value.is_empty()) {
-            Some((key, _)) => Err(DecodeError::Unsupported(format!("{PATH}.SELinuxContext.{key}"))),
-            None => Ok(disable),
-        }
+        Ok(self.0.is_some_and(|context| context.disable))
     }
 }
 

@@ -51,6 +51,7 @@ fn extension_fields() -> Vec<(&'static str, Value, Value)> {
         ("/TaskTemplate/ContainerSpec/Cgroup", json!({"MemorySwappiness": 0}), json!({})),
         ("/TaskTemplate/ContainerSpec/PullPolicy", json!("never"), json!("missing")),
         ("/TaskTemplate/ContainerSpec/IpcMode", json!("none"), json!("private")),
+        ("/TaskTemplate/ContainerSpec/Runtime", json!("runsc"), json!("")),
         ("/TaskTemplate/Networks/0/Interface", json!({"Name": "lan0"}), json!({})),
         ("/TaskTemplate/Networks/0/IPv4Address", json!("10.0.0.5"), json!("")),
         ("/TaskTemplate/Networks/0/IPv6Address", json!("fd00::5"), json!("")),
@@ -95,7 +96,6 @@ fn unsupported_field_error_contains_full_path() {
     for (pointer, value) in [
         ("/TaskTemplate/PluginSpec", json!({"Name": "x"})),
         ("/TaskTemplate/ContainerSpec/Privileges/CredentialSpec", json!({"File": "x"})),
-        ("/TaskTemplate/ContainerSpec/Privileges/SELinuxContext/Type", json!("x")),
         ("/TaskTemplate/ContainerSpec/Configs/0/Runtime", json!({})),
     ] {
         let mut spec = full_spec();

@@ -123,7 +123,7 @@ macro_rules! integers {
 impl<'de> Deserializer<'de> for Decoder {
     type Error = DecodeError;
 
-    forward_to_deserialize_any!(i128 u128 f32 char str bytes byte_buf unit newtype_struct tuple);
+    forward_to_deserialize_any!(i128 u128 f32 char str bytes byte_buf unit newtype_struct);
     forward_to_deserialize_any!(tuple_struct identifier ignored_any);
     integers!(deserialize_i8: i8, deserialize_i16: i16, deserialize_i32: i32, deserialize_i64: i64);
     integers!(deserialize_u8: u8, deserialize_u16: u16, deserialize_u32: u32, deserialize_u64: u64);
@@ -160,6 +160,13 @@ impl<'de> Deserializer<'de> for Decoder {
             text @ Value::String(_) => vec![text],
             _ => return Err(self.mismatch("a list")),
         };
+        visitor.visit_seq(Items(items.into_iter().enumerate()))
+    }
+
+    /// As in Go, an array of a fixed length is truncated or padded with zeros.
+    fn deserialize_tuple<V: Visitor<'de>>(self, len: usize, visitor: V) -> Result<V::Value> {
+        let mut items: Vec<Value> = decode(self.0)?;
+        items.resize(len, Value::from(0));
         visitor.visit_seq(Items(items.into_iter().enumerate()))
     }
 

@@ -82,6 +82,23 @@ fn parses_run_mounts_and_heredocs() {
 }
 
 #[test]
+fn accepts_the_spellings_that_buildkit_accepts() {
+    for (text, plain) in [
+        ("COPY --from=\"x\" --link=TRUE a b", "COPY --from=x --link a b"),
+        ("COPY --from= a b", "COPY a b"),
+        ("HEALTHCHECK --interval=0 CMD x", "HEALTHCHECK --interval=0s CMD x"),
+    ] {
+        assert_eq!(parse_line(text).unwrap(), parse_line(plain).unwrap(), "{text}");
+    }
+}
+
+#[test]
+fn trigger_includes_its_heredocs() {
+    let trigger = "RUN <<E\na\nE";
+    assert_eq!(parse_line(&format!("ONBUILD {trigger}")), Ok(Instruction::Onbuild(trigger.into())));
+}
+
+#[test]
 fn rejects_invalid_instructions() {
     for (text, expected) in [
         ("RUNN a", "unknown instruction: RUNN"),
@@ -91,6 +108,8 @@ fn rejects_invalid_instructions() {
         ("WORKDIR", "at least one argument"),
         ("USER --x a", "unknown flag for USER: --x"),
         ("HEALTHCHECK curl", "unknown type"),
+        ("HEALTHCHECK CMD []", "missing command"),
+        ("COPY a <<E\nb\nE", "heredoc as a destination"),
         ("CMD [\"a\", 1]", "only strings, not 1"),
         ("COPY --chown=1 --chown=2 a b", "duplicate flag: --chown"),
     ] {

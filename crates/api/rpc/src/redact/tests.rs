@@ -110,6 +110,11 @@ fn redacted_fields() -> Vec<(&'static str, String)> {
         RegistryState.ca_key_pem,
         KeyFile.pem,
         KeyFile.password,
+        SignInRequest.password,
+        SignInRequest.id_token,
+        InvitationResponse.link,
+        UserCredential.password_hash,
+        IdentityProvider.client_secret,
     ]
     .into()
 }

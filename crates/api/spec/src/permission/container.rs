@@ -82,13 +82,14 @@ pub(super) fn needs(container: &ContainerSpec) -> Vec<Need> {
         docker_socket: _,
         host_access,
         domainname: _,
-        // Only the hooks of CDI devices read annotations, and devices are host access.
-        annotations: _,
+        annotations,
         // Classified in the `cgroup` module.
         cgroup: _,
         pull_policy: _,
         // Joining a shareable namespace is host access.
         ipc_mode: _,
+        // The managers compare it with the runtime of the stack's policy.
+        runtime,
     } = container;
 
     allow_files(secrets, configs);
@@ -100,6 +101,11 @@ pub(super) fn needs(container: &ContainerSpec) -> Vec<Need> {
     host_access_reasons.extend(mounts.iter().filter_map(restricted_mount));
     host_access_reasons.extend(post_start.iter().chain(pre_stop).filter_map(restricted_hook));
     host_access_reasons.extend(sysctls.keys().filter_map(|name| restricted_sysctl(name)));
+    // A runtime takes settings from annotations, such as gVisor's `dev.gvisor.spec.mount.*`.
+    // Otherwise only the hooks of CDI devices read them, and devices are host access.
+    if !annotations.is_empty() && swarm_api::runtime::is_external(runtime) {
+        host_access_reasons.push(format!("annotations for runtime {runtime}"));
+    }
     if *oom_score_adj < 0 {
         host_access_reasons.push("a negative OOM score".into());
     }

@@ -23,6 +23,16 @@ fn only_namespaced_sysctls_are_allowed() {
 }
 
 #[test]
+fn runtime_is_left_to_the_policy_and_hides_no_other_need() {
+    let mut sandboxed = task(|c| c.runtime = "runsc".into());
+    assert!(task_needs(&sandboxed).is_empty());
+    assert_eq!(first_host_access(&sandboxed).unwrap(), "runtime runsc");
+
+    sandboxed.container.as_mut().unwrap().set_ipc_mode(IpcMode::Shareable);
+    assert!(first_host_access(&sandboxed).unwrap().contains("ipc: shareable"));
+}
+
+#[test]
 fn only_listed_tmpfs_volume_options_are_allowed() {
     for (options, is_allowed) in
         [("size=1m,uid=5", true), ("dev", false), ("move", false), ("size={{.Task.Slot}}", false)]
@@ -61,5 +71,13 @@ fn host_and_bridge_networks_require_admin() {
         let network = NetworkAttachmentConfig { target: target.into(), ..Default::default() };
         let task = TaskSpec { networks: vec![network], ..TaskSpec::default() };
         assert_eq!(first_host_access(&task).is_none(), is_allowed, "{target}");
+    }
+}
+
+#[test]
+fn removing_the_pids_limit_needs_a_permission() {
+    for (pids, is_allowed) in [(0, true), (MAX_PIDS, true), (MAX_PIDS + 1, false), (-1, false)] {
+        let need = resources_need(&Resources { pids, ..Resources::default() });
+        assert_eq!(need.is_none(), is_allowed, "{pids}");
     }
 }

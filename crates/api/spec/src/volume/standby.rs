@@ -7,7 +7,7 @@ use swarm_api::duration;
 
 /// Prefix of the standby labels. Any of them enables the standby copy.
 pub const PREFIX: &str = "swarm.standby.";
-/// Time from the end of a pass to the start of the next.
+/// Time from the end of a refresh to the start of the next.
 pub const EVERY_LABEL: &str = "swarm.standby.every";
 /// `manual` (the default) or `auto`.
 pub const FAILOVER_LABEL: &str = "swarm.standby.failover";
@@ -19,7 +19,7 @@ const LABELS: [&str; 3] = [EVERY_LABEL, FAILOVER_LABEL, MAX_LOSS_LABEL];
 const DEFAULT_INTERVAL: Duration = Duration::from_secs(60);
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
 /// Default and minimum of the time by which the maximum loss exceeds the interval. It must cover
-/// the duration of a pass, the detection of the failure and the singleton lease.
+/// the duration of a refresh, the detection of the failure and the singleton lease.
 const DEFAULT_LOSS_MARGIN: Duration = Duration::from_secs(240);
 const MIN_LOSS_MARGIN: Duration = Duration::from_secs(60);
 

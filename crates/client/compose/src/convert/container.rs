@@ -132,6 +132,13 @@ impl<'a> Converter<'a> {
         self.apply_devices(service, &container.env, &mut access);
         container.edit_host_access(|stored| *stored = access);
         self.apply_namespaces(service, container);
+
+        // `apply_devices` has reported an invalid value.
+        if let Some(view) = service.get("runtime")
+            && let Ok(name) = view.str()
+        {
+            container.runtime = swarm_api::runtime::canonical(name).to_owned();
+        }
     }
 
     fn privileges(&mut self, service: &View<'a>) -> Option<Privileges> {

@@ -1,14 +1,11 @@
 //! Conversion of devices and GPUs: `devices`, `device_cgroup_rules`, `gpus`, `runtime` and device
 //! reservations.
 
-use swarm_api::{Device, GpuRequest, HostAccess, gpu, host_access};
+use swarm_api::{Device, GpuRequest, HostAccess, gpu, host_access, runtime};
 
 use super::Converter;
 use crate::diagnostic::Diagnostic;
 use crate::view::View;
-
-/// Names of Docker's default runtime, which the built-in runtime replaces.
-const DEFAULT_RUNTIMES: [&str; 3] = ["", "runc", "io.containerd.runc.v2"];
 
 impl<'a> Converter<'a> {
     /// Adds the service's devices and GPUs to `access`. `env` is the service's environment.
@@ -105,13 +102,7 @@ fn apply_runtime(
     access: &mut HostAccess,
 ) -> Result<(), Diagnostic> {
     let name = view.str()?;
-    if name != gpu::NVIDIA_RUNTIME && !DEFAULT_RUNTIMES.contains(&name) {
-        return Err(view.error(format!(
-            "runtime \"{name}\" is not available: nodes have one built-in runtime, which accepts \
-             the names runc and nvidia; for stronger isolation, set userns_mode: private"
-        )));
-    }
-
+    runtime::check_name(name).map_err(|error| view.error(error))?;
     if name != gpu::NVIDIA_RUNTIME || access.has_cdi_devices() {
         return Ok(());
     }

@@ -104,8 +104,12 @@ impl<'a> Converter<'a> {
     }
 
     fn load_data(&mut self, kind: &FileKind, entry: &Entry, view: &View<'a>) -> Vec<u8> {
-        let sources: Vec<&str> =
-            kind.source_keys.iter().copied().filter(|key| view.get(key).is_some()).collect();
+        let sources: Vec<&str> = kind
+            .source_keys
+            .iter()
+            .copied()
+            .filter(|key| view.get_even_if_empty(key).is_some())
+            .collect();
         let [source] = sources.as_slice() else {
             let message =
                 format!("expected exactly one of {}, external", kind.source_keys.join(", "));
@@ -113,7 +117,7 @@ impl<'a> Converter<'a> {
             return Vec::new();
         };
 
-        let Some(value) = view.get(source) else { return Vec::new() };
+        let Some(value) = view.get_even_if_empty(source) else { return Vec::new() };
         if self.is_omitted(source, &value) {
             let name = value.str().unwrap_or_default();
             let message = format!("{name} was not provided, so the current data is kept");

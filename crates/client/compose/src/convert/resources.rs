@@ -9,9 +9,6 @@ use super::cgroup::parse_micros;
 use crate::diagnostic::Diagnostic;
 use crate::view::View;
 
-/// The highest process limit that the kernel accepts, which represents a limit of -1.
-const UNLIMITED_PIDS: i64 = 1 << 22;
-
 /// Accessor for one limit or reservation.
 type Field = fn(&mut ResourceRequirements) -> &mut i64;
 
@@ -102,8 +99,7 @@ fn parse_cpus(view: &View<'_>) -> Result<i64, Diagnostic> {
 }
 
 fn parse_pids(view: &View<'_>) -> Result<i64, Diagnostic> {
-    let limit = view.integer_in(-1..=i64::MAX)?;
-    Ok(if limit == -1 { UNLIMITED_PIDS } else { limit.min(UNLIMITED_PIDS) })
+    view.integer_in(-1..=i64::MAX)
 }
 
 fn parse_discrete_resource(item: &View<'_>) -> Result<GenericResource, Diagnostic> {

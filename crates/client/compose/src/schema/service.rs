@@ -302,7 +302,7 @@ pub const SERVICE_KEYS: &[Key] = &[
     supported_with_note("services.*.restart", "applies if deploy.restart_policy is not set"),
     supported_with_note(
         "services.*.runtime",
-        "runc, or nvidia, which requests the GPUs in NVIDIA_VISIBLE_DEVICES",
+        "a registered runtime, runc, or nvidia, which requests the GPUs in NVIDIA_VISIBLE_DEVICES",
     ),
     supported_with_note("services.*.scale", "equivalent to deploy.replicas"),
     supported("services.*.secrets"),

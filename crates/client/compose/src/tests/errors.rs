@@ -251,7 +251,7 @@ fn rejects_invalid_names_and_empty_stack() {
     let long = "w".repeat(60);
     let message =
         load_text(&format!("services: {{{long}: {{image: i}}}}")).unwrap_err().to_string();
-    assert!(message.ends_with("must be 63 characters or fewer"), "{message}");
+    assert!(message.contains("name must be 63 characters or fewer"), "{message}");
     let message = load(&[], &BTreeMap::new(), "a b").unwrap_err().to_string();
     assert!(message.starts_with("invalid stack name: "), "{message}");
     assert_eq!(

@@ -16,7 +16,7 @@ fn resource_keys_are_equivalent_to_deploy_resources() {
     assert_eq!(service_spec(short), service_spec(long));
     assert_eq!(service_spec(&format!("{short}{long}")), service_spec(long));
     assert_eq!(service_spec("cpu_quota: 50000"), service_spec("cpus: 0.5"));
-    assert_eq!(service_spec("mem_limit: 0\ncpu_quota: -1\nruntime: runc"), service_spec(""));
+    assert_eq!(service_spec("mem_limit: 0\ncpu_quota: -1"), service_spec(""));
     let cgroup = container_spec("mem_limit: 64m\nmemswap_limit: 64m").cgroup.unwrap();
     assert_eq!(cgroup.swap_bytes, Some(0));
 }
@@ -27,6 +27,7 @@ fn gpu_forms_are_equivalent() {
         container_spec(&format!("deploy: {{resources: {{reservations: {{devices: [{device}]}}}}}}"))
     };
     assert_eq!(container_spec("gpus: all"), reservation("{capabilities: [gpu]}"));
+    assert_eq!(container_spec("runtime: runsc").runtime, "runsc");
     assert_eq!(container_spec("runtime: nvidia"), reservation("{driver: nvidia, count: all}"));
     let cdi = reservation("{driver: cdi, device_ids: [a.com/b=c], capabilities: [x]}");
     assert_eq!(container_spec("devices: [a.com/b=c]"), cdi);
@@ -42,7 +43,7 @@ fn errors_name_the_conflict_or_the_remedy() {
         ("cpuset: 3-1", "invalid cpuset"),
         ("gpus: [{count: 1, device_ids: [a]}]", "both a count and device IDs"),
         ("gpus: [{capabilities: [tpu]}]", "unknown GPU capability"),
-        ("runtime: runsc", "nodes have one built-in runtime"),
+        ("runtime: /usr/bin/runsc", "invalid runtime name"),
         ("uts: host\nhostname: h", "hostname: conflicts with uts: host"),
         ("network_mode: container:vpn", "define it as a service in this stack"),
         ("pid: service:other", "service \"other\" is not defined"),
@@ -84,4 +85,17 @@ fn env_file_that_docker_swarm_rejects_is_parsed_as_in_compose() {
     ]);
     let stack = dir.load(&["c.yaml"]).unwrap();
     assert_eq!(spec_of(&stack, "web").container().unwrap().env, ["A=1", "B=x y"]);
+}
+
+#[test]
+fn empty_optional_keys_count_as_unset() {
+    let keys = "platform restart pull_policy stop_signal stop_grace_period mem_limit cpus \
+                pids_limit shm_size network_mode read_only dns";
+    for key in keys.split(' ') {
+        assert_eq!(service_spec(&format!("{key}: ''")), service_spec(""), "{key}");
+    }
+    assert_eq!(service_spec("deploy: {replicas: '', mode: ''}"), service_spec(""));
+
+    let errors = service_errors("deploy: {x-singleton: ''}");
+    assert!(errors.contains("must be true or false"), "{errors}");
 }

@@ -1,5 +1,5 @@
 # Functions that install swarmd, start it and join a cluster. Each sets a variable before it changes the host, which
-# tells `revert` what to undo.
+# tells `roll_back` what to undo.
 export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin LC_ALL=C
 umask 022
 cd /
@@ -106,7 +106,7 @@ start_in_background() {
 }
 
 # Must precede joining or creating a cluster. A daemon that was just started can resume a membership from a configured
-# state directory, and `revert` must never end that membership.
+# state directory, and `roll_back` must never end that membership.
 expect_membership() {
     state=$(ctl info --format '{{.State}}') || return
     [ "$state" = inactive ] || fail "swarmd on this host is already a member of a cluster (state: $state)" || return

@@ -57,9 +57,9 @@ commit() {
     installed='' enabled='' started='' joined='' created=''
 }
 
-revert() {
+roll_back() {
     # Fails if the join did not succeed.
-    [ -z "$joined" ] || timeout 90 swarmctl --host "unix://$socket" leave --force >/dev/null 2>&1
+    [ -z "$joined" ] || timeout 90 swarmctl --host "unix://$socket" cluster leave --force >/dev/null 2>&1
     result=0
     [ -z "$started$installed" ] || stop_daemon || return
     # The daemon enables forwarding.
@@ -95,7 +95,7 @@ respond() {
 
 finish() {
     trap : TERM INT
-    if revert >"$output_file" 2>&1 </dev/null; then status=reverted; else status=failed; fi
+    if roll_back >"$output_file" 2>&1 </dev/null; then status=rolled-back; else status=failed; fi
     # The directory belongs to the holder of the lock.
     [ -z "$received" ] || rm -rf "$staging"
     respond "$status"

@@ -11,7 +11,12 @@ use crate::origin::{Origin, helper};
 
 async fn clone(git: &GitClient, url: &str, keep_git_dir: bool) -> Result<TempDir, SourceError> {
     let dir = tempfile::tempdir().unwrap();
-    let request = CloneRequest { url: url.into(), git_ref: "HEAD".into(), keep_git_dir };
+    let request = CloneRequest {
+        url: url.into(),
+        git_ref: "HEAD".into(),
+        keep_git_dir,
+        ..CloneRequest::default()
+    };
     git.clone_to(&request, dir.path()).await?;
     Ok(dir)
 }
@@ -40,6 +45,25 @@ async fn clone_includes_submodules_and_belongs_to_root() {
     for path in ["", "library", "library/file"] {
         let metadata = dir.path().join(path).metadata().unwrap();
         assert_eq!((metadata.uid(), metadata.gid()), (0, 0), "{path}");
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs root, git"]
+async fn clone_verifies_the_checksum() {
+    let origin = Origin::new();
+    let commit = origin.commit(&[("file", "text")]);
+
+    for (checksum, is_accepted) in [(&commit[..8], true), ("0000000000", false)] {
+        let dir = tempfile::tempdir().unwrap();
+        let request = CloneRequest {
+            url: origin.server.url("public"),
+            git_ref: "HEAD".into(),
+            checksum: checksum.into(),
+            ..CloneRequest::default()
+        };
+        let result = helper().git().clone_to(&request, dir.path()).await;
+        assert_eq!(result.is_ok(), is_accepted, "{checksum}");
     }
 }
 

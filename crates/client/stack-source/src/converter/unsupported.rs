@@ -5,7 +5,10 @@ use std::path::PathBuf;
 
 use swarm_git::SourceError;
 
-use crate::stack::{ConvertRequest, ConvertedStack};
+use crate::stack::{ConvertRequest, ConvertedStack, ServiceSettings, SettingsRequest};
+
+const UNSUPPORTED: &str = "the Compose editor of 'swarmctl ui' requires Linux: use the web UI that \
+                           the managers serve, or 'swarmctl stack deploy'";
 
 /// Has the interface of the converter for Linux.
 #[derive(Debug, Clone)]
@@ -19,9 +22,14 @@ impl Converter {
 
     /// Fails with the alternatives.
     pub async fn convert(&self, _request: &ConvertRequest) -> Result<ConvertedStack, SourceError> {
-        Err(SourceError::invalid_content(
-            "the Compose editor of 'swarmctl ui' requires Linux: use the web UI that the managers \
-             serve, or 'swarmctl stack deploy'",
-        ))
+        Err(SourceError::invalid_content(UNSUPPORTED))
+    }
+
+    /// Fails with the alternatives.
+    pub async fn settings(
+        &self,
+        _request: SettingsRequest,
+    ) -> Result<ServiceSettings, SourceError> {
+        Err(SourceError::invalid_content(UNSUPPORTED))
     }
 }

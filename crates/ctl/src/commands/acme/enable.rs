@@ -71,16 +71,28 @@ impl EnableFlags {
             eab_key: read_secret(self.eab_key_file.as_deref()).await?,
         };
 
-        // The leader waits for the ACME server, which can exceed the timeout of other requests.
-        let client = client.with_repository_timeout();
-        let account = call!(client, enable_acme, request)?.account.unwrap_or_default();
-
-        output::line(format!("ACME is enabled with the account {}", account.url))?;
-        if !account.terms_url.is_empty() {
-            output::line(format!("Accepted the terms of service at {}", account.terms_url))?;
-        }
-        Ok(())
+        enable(client, request).await
     }
+}
+
+/// Registers an account with Let's Encrypt, whose terms the user has accepted.
+pub async fn enable_lets_encrypt(client: &Client) -> Result<()> {
+    let account = AcmeAccount { directory_url: LETS_ENCRYPT.to_owned(), ..AcmeAccount::default() };
+    let request =
+        EnableAcmeRequest { account: Some(account), accept_terms: true, ..Default::default() };
+    enable(client, request).await
+}
+
+async fn enable(client: &Client, request: EnableAcmeRequest) -> Result<()> {
+    // The leader waits for the ACME server, which can exceed the timeout of other requests.
+    let client = client.with_repository_timeout();
+    let account = call!(client, enable_acme, request)?.account.unwrap_or_default();
+
+    output::line(format!("ACME is enabled with the account {}", account.url))?;
+    if !account.terms_url.is_empty() {
+        output::line(format!("Accepted the terms of service at {}", account.terms_url))?;
+    }
+    Ok(())
 }
 
 fn parse_challenge(text: &str) -> Result<AcmeChallenge> {

@@ -93,7 +93,7 @@ impl CreateFlags {
         }
         if !is_listening {
             output::diagnostic(
-                "No manager accepts remote clients yet. Run 'swarmctl update --remote-api on'.",
+                "No manager accepts remote clients yet. Run 'swarmctl cluster update --remote-api on'.",
             );
         }
         Ok(())

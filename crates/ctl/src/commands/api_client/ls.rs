@@ -34,6 +34,7 @@ impl LsFlags {
     /// Lists API clients.
     pub async fn run(self, client: &Client) -> Result<()> {
         let mut clients = get_cluster(client).await?.api_clients;
+        clients.retain(ApiClient::is_listed);
         clients.sort_by(|a, b| natural_cmp(&a.name, &b.name));
 
         let now = SystemTime::now();

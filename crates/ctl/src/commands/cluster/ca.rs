@@ -1,4 +1,4 @@
-//! `swarmctl ca`: displays or rotates the root CA.
+//! `swarmctl cluster ca`: displays or rotates the root CA.
 
 mod progress;
 
@@ -155,6 +155,7 @@ fn warn_stale_clients(cluster: &Cluster) {
     let stale: Vec<&str> = cluster
         .api_clients
         .iter()
+        .filter(|client| client.kind() == swarm_api::ClientKind::Certificate)
         .filter(|client| client.root_ca_digest != root_digest)
         .map(|client| client.name.as_str())
         .collect();

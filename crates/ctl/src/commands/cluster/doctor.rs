@@ -1,7 +1,13 @@
 //! `swarmctl doctor`: shows the problems of the cluster and of every node, or those of one stack,
 //! service or task.
 
+mod connection;
+mod details;
+mod failures;
+mod placement;
+
 use std::collections::BTreeMap;
+use std::time::SystemTime;
 
 use anyhow::Result;
 use clap::Args;
@@ -12,11 +18,14 @@ use swarm_rpc::{DiagnoseResponse, ListProblemsRequest, NodeDiagnosis};
 use tokio::time::Instant;
 use tonic::Response;
 
+use self::connection::ConnectionFlags;
+use self::details::Details;
+use self::failures::PeriodFlags;
 use crate::client::{Client, call, into_local_response};
 use crate::error::SilentExit;
 use crate::output;
 use crate::output::record::Record;
-use crate::view::inspect::FormatFlags;
+use crate::view::inspect::{FormatFlags, InspectFormat};
 use crate::view::problems::LogTails;
 
 /// Exit code if problems are found.
@@ -30,42 +39,80 @@ const NOT_PROBED: &str = "nodes, network paths and DNS: run 'swarmctl doctor' wi
 pub struct DoctorFlags {
     #[command(flatten)]
     format: FormatFlags,
-    /// Only show the problems of this stack, service or task
+    #[command(flatten)]
+    period: PeriodFlags,
+    #[command(flatten)]
+    connection: ConnectionFlags,
+    /// Show the problems, the state and the logged errors of this stack, service or task
     #[arg(value_name = "STACK|SERVICE|TASK")]
     reference: Option<String>,
 }
 
 impl DoctorFlags {
-    /// Asks the connected node to run the diagnostics on all nodes and prints the report. Fails if
-    /// any problem is found.
+    /// Prints the report. Fails if any problem is found.
     pub async fn run(self, client: &Client) -> Result<()> {
-        // Log lines only supplement the problems, so they get no additional time.
-        let deadline = Instant::now() + DIAGNOSIS_TIMEOUT;
         let format = self.format.parse()?;
-        let Diagnosis { report, notes } = match &self.reference {
-            Some(reference) => diagnose_one(client, reference).await?,
-            None => diagnose(client, TaskErrors::Include).await?,
-        };
-        let tails = LogTails::read_until(client, &report.problems, deadline).await;
-
-        match format {
-            Some(format) => {
-                let json = to_json(&report, &tails).set("Notes", &notes);
-                output::write_bytes(format.render(&json)?.as_bytes())?;
-            }
-            None => {
-                output::line(match &self.reference {
-                    Some(reference) => format_selection(reference, &report, &tails),
-                    None => format_report(&report, &tails),
-                })?;
-                for note in &notes {
-                    output::line(format_args!("note: {note}"))?;
-                }
-            }
+        if let Some(range) = self.period.range(SystemTime::now())? {
+            return failures::show(client, range, self.reference.as_deref(), format).await;
         }
 
-        if is_healthy(&report) { Ok(()) } else { Err(SilentExit(EXIT_UNHEALTHY).into()) }
+        let Some(reference) = &self.reference else { return check_cluster(client, format).await };
+        match self.connection.request(reference) {
+            Some(request) => connection::explain(client, request).await,
+            None => check_application(client, reference, format).await,
+        }
     }
+}
+
+/// Asks the connected node to run the diagnostics on all nodes, and prints the report.
+async fn check_cluster(client: &Client, format: Option<InspectFormat>) -> Result<()> {
+    // Log lines only supplement the problems, so they get no additional time.
+    let deadline = Instant::now() + DIAGNOSIS_TIMEOUT;
+    let Diagnosis { report, notes } = diagnose(client, TaskErrors::Include).await?;
+    let tails = LogTails::read_until(client, &report.problems, deadline).await;
+
+    if let Some(format) = format {
+        let json = to_json(&report, &tails).set("Notes", &notes);
+        output::write_bytes(format.render(&json)?.as_bytes())?;
+    } else {
+        output::line(format_report(&report, &tails))?;
+        print_notes(&notes)?;
+    }
+    fail_if_unhealthy(&report)
+}
+
+/// Prints what the leader and the logs tell about `reference`. No node runs its probes.
+async fn check_application(
+    client: &Client,
+    reference: &str,
+    format: Option<InspectFormat>,
+) -> Result<()> {
+    let request = ListProblemsRequest { probe: false, reference: reference.to_owned() };
+    let listed = call!(client, list_problems, request)?;
+    let Diagnosis { report, notes } = to_diagnosis(listed.problems.clone());
+    let tails = LogTails::read(client, &report.problems).await;
+    let details = Details::read(client, reference, &listed, &tails).await?;
+
+    if let Some(format) = format {
+        let json = details.add_to(to_json(&report, &tails).set("Notes", &notes));
+        output::write_bytes(format.render(&json)?.as_bytes())?;
+    } else {
+        output::line(format_selection(reference, &report, &tails))?;
+        print_notes(&notes)?;
+        details.print()?;
+    }
+    fail_if_unhealthy(&report)
+}
+
+fn print_notes(notes: &[String]) -> Result<()> {
+    for note in notes {
+        output::line(format_args!("note: {note}"))?;
+    }
+    Ok(())
+}
+
+fn fail_if_unhealthy(report: &DiagnoseResponse) -> Result<()> {
+    if is_healthy(report) { Ok(()) } else { Err(SilentExit(EXIT_UNHEALTHY).into()) }
 }
 
 /// Returns the report as text, without the errors of tasks, which can contain commands and their
@@ -81,20 +128,12 @@ async fn diagnose(client: &Client, task_errors: TaskErrors) -> Result<Diagnosis>
     into_local_response(client.diagnose(task_errors).await.map(Response::new))
 }
 
-/// Returns the problems that the leader knows about `reference`. No node runs its probes.
-async fn diagnose_one(client: &Client, reference: &str) -> Result<Diagnosis> {
-    let request = ListProblemsRequest { probe: false, reference: reference.to_owned() };
-    let problems = call!(client, list_problems, request)?.problems;
-
+fn to_diagnosis(problems: Vec<Problem>) -> Diagnosis {
     let (problems, notes): (Vec<_>, Vec<_>) = problems.into_iter().partition(Problem::is_unhealthy);
     let notes = notes.iter().map(|note| format!("{}: {}", note.subject(), note.cause)).collect();
-    let logs = format!(
-        "the work of tasks without a health check or clients: run 'swarmctl explain {reference}' \
-         for errors in their logs"
-    );
-    let skipped_checks = vec![NOT_PROBED.to_owned(), logs];
+    let skipped_checks = vec![NOT_PROBED.to_owned()];
     let report = DiagnoseResponse { problems, skipped_checks, ..DiagnoseResponse::default() };
-    Ok(Diagnosis { report, notes })
+    Diagnosis { report, notes }
 }
 
 fn format_selection(reference: &str, report: &DiagnoseResponse, tails: &LogTails) -> String {

@@ -1,4 +1,4 @@
-//! The HTTP ingress options of `swarmctl init` and `swarmctl update`.
+//! The HTTP ingress options of `swarmctl init` and `swarmctl cluster update`.
 
 use anyhow::{Context, Result};
 use clap::{Args, value_parser};

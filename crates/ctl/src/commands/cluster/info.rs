@@ -226,6 +226,9 @@ fn format_info(info: &InfoResponse, cluster: Option<&Cluster>, engine: Option<&I
             if let Some(export) = cluster.spec.as_ref().and_then(|spec| spec.log_export.as_ref()) {
                 lines.push(format!(" Log Export: {}", export.endpoint));
             }
+            if cluster.spec.as_ref().is_some_and(|spec| spec.inline_encryption) {
+                lines.push(" Inline Encryption: true".into());
+            }
             for address in cluster.floating_addresses() {
                 lines.push(format!(" Floating Address: {address}"));
             }

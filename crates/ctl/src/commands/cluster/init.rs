@@ -12,6 +12,7 @@ use swarm_rpc::{InitRequest, ListNodesRequest};
 use swarm_spec::data_path;
 use tokio::time::{Instant, sleep};
 
+use super::join_token::print_address_note;
 use super::{Availability, Role, join_command, port_note, update};
 use crate::client::target::DaemonTarget;
 use crate::client::{Client, call, into_local_response};
@@ -113,7 +114,8 @@ impl InitFlags {
         output::line("To add a worker to this swarm, run the following command:\n")?;
         output::line(format_args!("    {}\n", join_command(client, Role::Worker).await?))?;
         output::line(
-            "To add a manager to this swarm, run 'swarmctl join-token manager' and follow the \
+            "To add a manager to this swarm, \
+             run 'swarmctl cluster join-token manager' and follow the \
              instructions.",
         )?;
 
@@ -121,7 +123,9 @@ impl InitFlags {
         if self.force_new_cluster {
             warn_about_volumes(&node_id);
         }
-        if !self.advertise_addr.is_empty() {
+        if self.advertise_addr.is_empty() {
+            print_address_note(client, Role::Worker).await?;
+        } else {
             warn_about_public_address(client).await?;
         }
         Ok(())
@@ -156,7 +160,7 @@ async fn warn_about_public_address(client: &Client) -> Result<()> {
     if !description.public_addr.is_empty() {
         output::diagnostic(format_args!(
             "note: no interface has the address {}, so a router must translate it to {}; if it is \
-             wrong, run 'swarmctl leave --force' and initialize again",
+             wrong, run 'swarmctl cluster leave --force' and initialize again",
             description.public_addr, description.data_path_addr
         ));
     }

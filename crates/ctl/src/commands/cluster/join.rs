@@ -23,7 +23,7 @@ const TOKEN_ENV: &str = "SWARM_JOIN_TOKEN";
 
 #[derive(Args)]
 pub struct JoinFlags {
-    /// Worker or manager join token (see 'swarmctl join-token')
+    /// Worker or manager join token (see 'swarmctl cluster join-token')
     #[arg(
         long,
         env = TOKEN_ENV,

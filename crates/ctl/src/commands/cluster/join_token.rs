@@ -1,7 +1,8 @@
-//! `swarmctl join-token`.
+//! `swarmctl cluster join-token`.
 
 mod cloud_init;
 
+use std::net::SocketAddrV4;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
@@ -65,7 +66,8 @@ impl JoinTokenFlags {
         }
         let command = join_command(client, self.role).await?;
         output::line(format_args!("To add a {role} to this swarm, run the following command:\n"))?;
-        Ok(output::line(format_args!("    {command}\n"))?)
+        output::line(format_args!("    {command}\n"))?;
+        print_address_note(client, self.role).await
     }
 
     async fn print_temporary(&self, client: &Client) -> Result<()> {
@@ -90,8 +92,33 @@ impl JoinTokenFlags {
         output::line(format_args!(
             "To add a {role} to this swarm, run the following command within {ttl}:\n"
         ))?;
-        Ok(output::line(format_args!("    swarmctl join --token {token} {}\n", info.addr))?)
+        output::line(format_args!("    swarmctl join --token {token} {}\n", info.addr))?;
+        print_address_note(client, self.role).await
     }
+}
+
+/// Says how to join from another network if the only manager has a private address. Behind the NAT
+/// of a cloud, a manager learns its public address only from other managers.
+pub(super) async fn print_address_note(client: &Client, role: Role) -> Result<()> {
+    let info = client.info().await?;
+    if info.managers.len() <= 1
+        && let Some(note) = address_note(&info.addr, role)
+    {
+        output::diagnostic(format_args!("{note}"));
+    }
+    Ok(())
+}
+
+fn address_note(addr: &str, role: Role) -> Option<String> {
+    let ip = *addr.parse::<SocketAddrV4>().ok()?.ip();
+    let remedy = match role {
+        Role::Worker => "to add a worker from another network, use the manager's public address",
+        Role::Manager => {
+            "for managers in other networks, create the cluster with 'swarmctl init \
+             --advertise-addr PUBLIC_ADDRESS'"
+        }
+    };
+    ip.is_private().then(|| format!("note: {ip} is a private address; {remedy}"))
 }
 
 /// Creates a token that expires after `ttl`. The managers receive only its digest.
@@ -139,4 +166,20 @@ async fn rotate_token(client: &Client, role: Role) -> Result<Cluster> {
         request.rotate_manager_token = role == Role::Manager;
     })
     .await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_private_address_gets_a_note() {
+        let note = address_note("10.0.0.5:2377", Role::Worker).unwrap();
+        assert!(note.contains("10.0.0.5 is a private address"), "{note}");
+        assert!(address_note("10.0.0.5:2377", Role::Manager).unwrap().contains("--advertise-addr"));
+
+        for addr in ["203.0.113.5:2377", "[2001:db8::1]:2377", "m1.example.com:2377"] {
+            assert_eq!(address_note(addr, Role::Worker), None);
+        }
+    }
 }

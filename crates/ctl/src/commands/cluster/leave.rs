@@ -1,4 +1,4 @@
-//! `swarmctl leave`.
+//! `swarmctl cluster leave`.
 
 use anyhow::Result;
 use clap::Args;

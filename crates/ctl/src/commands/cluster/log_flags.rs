@@ -1,4 +1,4 @@
-//! The log options of `swarmctl init` and `swarmctl update`.
+//! The log options of `swarmctl init` and `swarmctl cluster update`.
 
 use std::collections::BTreeMap;
 

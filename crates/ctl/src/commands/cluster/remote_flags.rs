@@ -1,4 +1,4 @@
-//! The remote access options of `swarmctl init` and `swarmctl update`.
+//! The remote access options of `swarmctl init` and `swarmctl cluster update`.
 
 use std::num::NonZeroU16;
 
@@ -7,7 +7,8 @@ use clap::Args;
 use swarm_api::ClusterSpec;
 use swarm_client::endpoint::DEFAULT_PORT;
 
-const DEFAULT_UI_PORT: u16 = 8443;
+/// Port of the web UI, unless an admin selects another.
+pub const DEFAULT_UI_PORT: u16 = 8443;
 
 // The ports on which all managers serve remote clients.
 #[derive(Args, Debug, Default, PartialEq)]
@@ -16,7 +17,7 @@ pub struct RemoteAccessFlags {
     /// (default: off)
     #[arg(long, value_name = "on|off|PORT", value_parser = parse_api_port)]
     remote_api: Option<u16>,
-    /// Serve the web UI to clients from 'client create' on all managers ("on" for port 8443)
+    /// Serve the web UI on all managers ("on" for port 8443)
     /// (default: off)
     #[arg(long, value_name = "on|off|PORT", value_parser = parse_ui_port)]
     remote_ui: Option<u16>,

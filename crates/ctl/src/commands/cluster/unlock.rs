@@ -1,4 +1,4 @@
-//! `swarmctl unlock`.
+//! `swarmctl cluster unlock`.
 
 use anyhow::{Context, Result, bail};
 use clap::Args;

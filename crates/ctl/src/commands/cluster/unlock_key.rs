@@ -1,4 +1,4 @@
-//! `swarmctl unlock-key`, and the creation of the first unlock key.
+//! `swarmctl cluster unlock-key`, and the creation of the first unlock key.
 //!
 //! A new key is printed before it is sent to the manager. Otherwise a crash or a power failure could
 //! leave all managers locked with a key that was never displayed.
@@ -68,7 +68,7 @@ pub async fn enable_autolock(client: &Client) -> Result<()> {
     if current_key != Some(key) {
         bail!(
             "the printed key is not in effect, because another client has changed autolock: run \
-             'swarmctl unlock-key' to display the current key"
+             'swarmctl cluster unlock-key' to display the current key"
         );
     }
     Ok(())
@@ -114,7 +114,7 @@ fn print_key(key: &UnlockKey, quiet: bool) -> io::Result<()> {
     }
 
     output::line(format_args!(
-        "To unlock a swarm manager after it restarts, run the 'swarmctl unlock'\n\
+        "To unlock a swarm manager after it restarts, run the 'swarmctl cluster unlock'\n\
          command and provide the following key:\n\n    {key}\n\n\
          Please remember to store this key in a password manager, since without it you\n\
          will not be able to restart the manager.\n"

@@ -1,4 +1,4 @@
-//! `swarmctl update`: updates the cluster configuration. `init` accepts the same options.
+//! `swarmctl cluster update`: updates the cluster configuration. `init` accepts the same options.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -79,6 +79,16 @@ pub struct SpecFlags {
         value_name = "true|false"
     )]
     auto_rebalance: Option<bool>,
+    /// Encrypt small packets in the kernel, which makes requests on encrypted networks faster. Uses
+    /// this project's own cipher code and extension of WireGuard (default: false)
+    #[arg(
+        long,
+        num_args = 0..=1,
+        require_equals = true,
+        default_missing_value = "true",
+        value_name = "true|false"
+    )]
+    inline_encryption: Option<bool>,
     /// User namespace mode for containers without --userns ("host", "private", "auto") (default:
     /// auto)
     #[arg(long, value_name = "MODE", value_parser = userns::parse)]
@@ -184,6 +194,7 @@ impl SpecFlags {
             || self.placement_strategy.is_some()
             || self.preemption.is_some()
             || self.auto_rebalance.is_some()
+            || self.inline_encryption.is_some()
             || self.default_userns.is_some()
             || self.default_docker_socket.is_some()
             || self.allow_privileged.is_some()
@@ -233,6 +244,9 @@ impl SpecFlags {
         }
         if let Some(rebalance) = self.auto_rebalance {
             spec.auto_rebalance = rebalance;
+        }
+        if let Some(is_enabled) = self.inline_encryption {
+            spec.inline_encryption = is_enabled;
         }
         if let Some(userns) = self.default_userns {
             spec.set_default_userns(userns);
@@ -317,7 +331,8 @@ impl UpdateFlags {
         self.spec.validate()?;
         if !self.spec.has_changes() && !self.rotate_data_keys {
             bail!(
-                "no changes specified: at least one flag is required (see 'swarmctl update --help')"
+                "no changes specified: \
+                 at least one flag is required (see 'swarmctl cluster update --help')"
             );
         }
 

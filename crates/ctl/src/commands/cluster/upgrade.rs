@@ -58,7 +58,7 @@ impl UpgradeFlags {
             }
             None => {
                 let release = self.release.context("specify the directory of a release")?;
-                let plan = start::Plan::check(client, release, self.current).await?;
+                let plan = start::UpgradePlan::check(client, release, self.current).await?;
                 if self.dry_run {
                     return plan.print_dry_run();
                 }

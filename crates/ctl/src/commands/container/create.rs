@@ -189,7 +189,7 @@ pub fn parse_restart_policy(text: &str) -> Result<RestartPolicy> {
     let Ok(max_retries) = max_retries.parse::<u32>() else {
         bail!("invalid restart policy \"{text}\": maximum retry count must be an integer");
     };
-    Ok(RestartPolicy { name: name.to_owned(), maximum_retry_count: max_retries })
+    Ok(RestartPolicy { name: name.to_owned(), maximum_retry_count: max_retries.into() })
 }
 
 #[cfg(test)]

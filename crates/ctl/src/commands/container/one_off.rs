@@ -33,6 +33,9 @@ pub struct ServiceRunFlags {
     /// Set environment variables (KEY alone uses the local value)
     #[arg(short, long, value_name = "KEY[=VALUE]")]
     env: Vec<String>,
+    /// Use this image instead of the service's, such as that of the next release
+    #[arg(long, value_name = "IMAGE", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    image: Option<String>,
     /// Forward STDIN to the command
     #[arg(short, long)]
     interactive: bool,
@@ -55,6 +58,7 @@ impl ServiceRunFlags {
     pub async fn run(self, client: &Client) -> Result<()> {
         let request = RunOneOffRequest {
             target: self.service,
+            image: self.image.unwrap_or_default(),
             args: self.command,
             entrypoint: self.entrypoint.into_iter().collect(),
             env: parse_env(&self.env, |name| std::env::var(name).ok())?,

@@ -29,6 +29,7 @@ const COLUMNS: &[Column] = &[
     ("FORGED FRAME", "SpoofedFrame"),
     ("LARGEST PACKET", "PathMTU"),
     ("PATH", "Path"),
+    ("FAST PATH", "FastPath"),
 ];
 
 #[derive(Args, Debug)]
@@ -173,6 +174,17 @@ fn row(name: &str, from: &str, to: &str, probe: &NetworkProbeResult, path: &Peer
         .set("Payload", payload)
         .set("SpoofedFrame", if path.accepts_spoofed { "accepted" } else { "rejected" })
         .set("PathMTU", path_mtu)
+        .set("FastPath", describe_fast_path(path))
+}
+
+fn describe_fast_path(path: &PeerPath) -> String {
+    match &path.fast_path {
+        None => "-".to_owned(),
+        Some(state) if state.fallback_reason.is_empty() => {
+            format!("yes, {} packets sent", state.sent_packets)
+        }
+        Some(state) => format!("no, {}", state.fallback_reason),
+    }
 }
 
 fn format_millis(time: Duration) -> String {

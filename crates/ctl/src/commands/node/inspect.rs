@@ -123,6 +123,10 @@ fn format_node(node: &Node, others: &[Node]) -> String {
         lines.push(format!(" {}:\t\t\t{value}", resource.kind));
     }
 
-    lines.push(format!("Engine Version:\t\t{}", description.engine.unwrap_or_default().version));
+    let engine = description.engine.unwrap_or_default();
+    if !engine.runtimes.is_empty() {
+        lines.push(format!("Runtimes:\t\t{}", engine.runtimes.join(", ")));
+    }
+    lines.push(format!("Engine Version:\t\t{}", engine.version));
     lines.join("\n") + "\n"
 }

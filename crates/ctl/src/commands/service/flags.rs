@@ -85,7 +85,7 @@ pub struct SharedFlags {
     #[arg(value_name = "true|false")]
     singleton: Option<bool>,
     /// Scheduling priority (default: 0). Higher-priority tasks are scheduled first and can preempt
-    /// other tasks if enabled (see 'swarmctl update --preemption')
+    /// other tasks if enabled (see 'swarmctl cluster update --preemption')
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
     priority: Option<i32>,
     /// Endpoint mode

@@ -1,4 +1,4 @@
-//! `swarmctl service history`: lists the versions available to `service rollback --to`.
+//! `swarmctl service history`: lists the revisions available to `service rollback --to`.
 
 use std::time::SystemTime;
 
@@ -16,7 +16,7 @@ use crate::output::record::Record;
 use swarm_docker_types::history::versions;
 
 const COLUMNS: &[Column] = &[
-    ("VERSION", "Version"),
+    ("REVISION", "Revision"),
     ("SINCE", "Since"),
     ("AUTHOR", "Author"),
     ("COMMIT", "_Commit"),
@@ -37,12 +37,12 @@ pub struct HistoryFlags {
 }
 
 impl HistoryFlags {
-    /// Lists the versions of the service, newest first.
+    /// Lists the revisions of the service, newest first.
     pub async fn run(self, client: &Client) -> Result<()> {
         let response = call!(client, get_service, GetServiceRequest { service: self.service })?;
         let service = response.service.unwrap_or_default();
         let rows = rows(&service, response.outcome.as_ref(), SystemTime::now());
-        Listing { columns: COLUMNS, rows, quiet_field: "Version" }.print(&self.list)?;
+        Listing { columns: COLUMNS, rows, quiet_field: "Revision" }.print(&self.list)?;
 
         if self.list.quiet || !self.list.table.is_default_table() {
             return Ok(());
@@ -50,7 +50,7 @@ impl HistoryFlags {
         for version in versions(&service) {
             let outcome = service.outcome_of(version.number, response.outcome.as_ref());
             if let Some(outcome) = outcome.filter(|outcome| outcome.result().is_failure()) {
-                let name = format!("version {}", version.number);
+                let name = format!("revision {}", version.number);
                 crate::view::history::print_log_lines(client, &name, outcome).await;
                 break;
             }
@@ -59,7 +59,7 @@ impl HistoryFlags {
     }
 }
 
-/// `current` is the outcome of the current version.
+/// `current` is the outcome of the current revision.
 fn rows(service: &Service, current: Option<&DeployOutcome>, now: SystemTime) -> Vec<Record> {
     let mut rows = Vec::new();
     for version in versions(service) {
@@ -68,7 +68,7 @@ fn rows(service: &Service, current: Option<&DeployOutcome>, now: SystemTime) -> 
         let started_at = version.active_since.map(UnixTime::from);
         let duration = started_at.and_then(|time| outcome?.duration_since(time));
         let row = Record::new()
-            .set("Version", version.number)
+            .set("Revision", version.number)
             .set("Since", format_ago(version.active_since.as_ref(), now))
             .set("Author", version.author)
             .set("Commit", version.commit)
@@ -107,7 +107,7 @@ mod tests {
         let rows = rows(&service, None, SystemTime::UNIX_EPOCH);
         let cells: Vec<String> = rows
             .iter()
-            .map(|r| format!("{} {} {}", r["Version"], r["Image"], r["Changed"]))
+            .map(|r| format!("{} {} {}", r["Revision"], r["Image"], r["Changed"]))
             .collect();
         let expected = ["6 \"web:3\" \"Image, Env\"", "5 \"web:2\" \"Image\"", "4 \"web:1\" \"\""];
         assert_eq!(cells, expected);

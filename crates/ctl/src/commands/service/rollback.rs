@@ -13,9 +13,9 @@ use crate::view::progress::{self, TimeoutFlag, WaitOptions};
 
 #[derive(Args, Debug)]
 pub struct RollbackFlags {
-    /// Version to restore, as listed by 'service history' (default: the previous version). The
+    /// Revision to restore, as listed by 'service history' (default: the previous revision). The
     /// replica count is preserved
-    #[arg(long, value_name = "VERSION", value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(long, value_name = "REVISION", value_parser = clap::value_parser!(u64).range(1..))]
     to: Option<u64>,
     /// Show task placement and scheduling errors without applying any changes
     #[arg(long)]

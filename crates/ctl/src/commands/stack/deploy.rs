@@ -1,6 +1,8 @@
 //! `swarmctl stack deploy`: converts Compose files to a stack spec, which the managers apply in one
 //! transaction.
 
+use std::time::Duration;
+
 use anyhow::{Result, bail};
 use clap::{Args, ValueEnum};
 use swarm_client::build::{LocalContexts, is_operator};
@@ -8,9 +10,11 @@ use swarm_client::deploy::{
     BuildAuthor, DeployError, Pipeline, Prepared, ResolveImage, ServiceBuild, StackBuilds,
     keep_deployed_image,
 };
+use swarm_client::file_warnings;
 use swarm_client::stack::StackChange;
 use swarm_rpc::ApplyStackRequest;
 use swarm_stack_source::ConvertedStack;
+use tokio::time::timeout;
 
 use super::change::ChangeFlags;
 use super::project::ProjectFlags;
@@ -21,6 +25,9 @@ use crate::commands::service::print_warnings;
 use crate::frontend::Terminal;
 use crate::output::json_progress::ProgressOutput;
 use crate::registry_auth;
+
+/// Timeout for looking up the warnings of the previous deployment.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Values of `--resolve-image`.
 #[derive(ValueEnum, Clone, Copy, Debug)]
@@ -94,9 +101,14 @@ impl DeployFlags {
             self.project.load_options(self.stack.clone()).await?
         };
 
-        let ConvertedStack { spec, builds, warnings } =
+        let ConvertedStack { mut spec, builds, warnings } =
             ConvertedStack::from(&swarm_compose::load(&options)?);
-        report_warnings(&warnings, self.strict)?;
+        if self.strict || self.change.dry_run {
+            report_warnings(&warnings, self.strict)?;
+        } else {
+            print_new_warnings(client, &spec.name, &warnings).await;
+        }
+        file_warnings::record(&mut spec, &warnings);
 
         let request =
             ApplyStackRequest { spec: Some(spec), prune: self.prune, ..Default::default() };
@@ -152,6 +164,23 @@ impl DeployFlags {
         }
         Ok(request)
     }
+}
+
+/// Prints the warnings that the stack's latest revision did not have, and counts the others.
+async fn print_new_warnings(client: &Client, stack: &str, warnings: &[String]) {
+    // If the managers cannot be asked, the deployment itself reports the reason.
+    let selected =
+        timeout(LOOKUP_TIMEOUT, file_warnings::select_new(client, stack, warnings)).await;
+    let Ok(Ok(mut lines)) = selected else { return print_warnings(warnings) };
+
+    let hint = "--dry-run shows all warnings";
+    match warnings.len() - lines.len() {
+        0 => {}
+        1 => lines.push(format!("1 earlier warning about the Compose file still applies: {hint}")),
+        count => lines
+            .push(format!("{count} earlier warnings about the Compose file still apply: {hint}")),
+    }
+    print_warnings(&lines);
 }
 
 /// Gives the services with a `build` section their deployed images, because a dry run builds none.

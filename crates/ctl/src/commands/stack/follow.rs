@@ -1,6 +1,5 @@
 //! `swarmctl stack follow`.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
@@ -9,7 +8,7 @@ use swarm_api::{FollowSpec, time};
 use swarm_rpc::FollowStackRequest;
 
 use super::sync::WaitFlags;
-use super::validate_name;
+use super::{validate_name, variables};
 use crate::client::{Client, call};
 use crate::input;
 
@@ -27,7 +26,7 @@ pub struct FollowFlags {
     /// Compose profile to enable (repeatable)
     #[arg(long, value_name = "PROFILE")]
     profile: Vec<String>,
-    /// Variable for interpolation (repeatable; without a value, it is read from the environment)
+    /// Set a variable of the stack (repeatable; without a value, it is read from the environment)
     #[arg(short, long, value_name = "NAME[=VALUE]")]
     env: Vec<String>,
     /// Secret with an access token, USER:PASSWORD or an SSH private key
@@ -77,7 +76,6 @@ impl FollowFlags {
             paths: self.path,
             interval: self.interval.map(time::to_proto),
             profiles: self.profile,
-            env: parse_variables(&self.env)?,
             credentials_secret: self.credentials.unwrap_or_default(),
             known_hosts: read_text(self.known_hosts).await?,
             ca_pem: read_text(self.ca).await?,
@@ -89,24 +87,14 @@ impl FollowFlags {
 
         // A URL with a password is not sent to the daemon.
         spec.validate()?;
-        let request =
-            FollowStackRequest { stack: self.stack.clone(), spec: Some(spec), allow: self.allow };
+        let request = FollowStackRequest {
+            stack: self.stack.clone(),
+            spec: Some(spec),
+            allow: self.allow,
+            variables: variables::changes(&self.env, Vec::new())?,
+        };
         self.wait.run(client, &self.stack, async { call!(client, follow_stack, request) }).await
     }
-}
-
-fn parse_variables(flags: &[String]) -> Result<BTreeMap<String, String>> {
-    let mut variables = BTreeMap::new();
-    for flag in flags {
-        if let Some((name, value)) = flag.split_once('=') {
-            variables.insert(name.to_owned(), value.to_owned());
-        } else if let Ok(value) = std::env::var(flag) {
-            variables.insert(flag.clone(), value);
-        } else {
-            bail!("--env {flag}: the variable is not set: specify {flag}=VALUE");
-        }
-    }
-    Ok(variables)
 }
 
 async fn read_text(file: Option<String>) -> Result<String> {

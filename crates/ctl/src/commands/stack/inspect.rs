@@ -58,7 +58,7 @@ struct SourceDetails {
 }
 
 impl From<ComposeFile> for SourceDetails {
-    fn from(ComposeFile { name, text, referenced }: ComposeFile) -> Self {
+    fn from(ComposeFile { name, text, referenced, .. }: ComposeFile) -> Self {
         Self { name, text, referenced }
     }
 }

@@ -87,6 +87,9 @@ pub struct SetFlags {
     /// Stop adding a placement constraint (repeatable)
     #[arg(long, value_name = "CONSTRAINT")]
     constraint_rm: Vec<String>,
+    /// Require an OCI runtime for all services, such as runsc ("" requires none)
+    #[arg(long, value_name = "NAME")]
+    runtime: Option<String>,
     /// Age below which backups are never deleted (default: 30d once the stack has had an operator)
     #[arg(long, value_name = "DURATION", value_parser = parse_with_days)]
     min_backup_retention: Option<Duration>,
@@ -173,6 +176,7 @@ impl SetFlags {
             revoke: self.revoke,
             add_constraints: self.constraint_add,
             remove_constraints: self.constraint_rm,
+            runtime: self.runtime,
             quota: Some(quota),
             min_backup_retention: self.min_backup_retention.map(time::to_proto),
             confirm: self.confirm,
@@ -250,6 +254,8 @@ struct PolicyDetails {
     pending: Option<&'static str>,
     permissions: Vec<String>,
     constraints: Vec<String>,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    runtime: String,
     min_backup_retention: String,
     /// Usage and limit by resource.
     quota: BTreeMap<&'static str, String>,
@@ -270,6 +276,7 @@ fn details(status: &StackPolicyStatus) -> PolicyDetails {
         min_backup_retention: duration::format(policy.backup_retention()),
         permissions: policy.permissions,
         constraints: policy.constraints,
+        runtime: policy.runtime,
         quota: Resource::ALL.map(|resource| (resource.name(), cell(status, resource))).into(),
     }
 }

@@ -1,66 +1,37 @@
-//! `swarmctl volume backup`.
+//! `swarmctl volume backup`: creates and lists the backups of a volume.
+
+mod create;
+pub mod ls;
 
 use anyhow::Result;
-use clap::Args;
-use clap::builder::NonEmptyStringValueParser;
-use swarm_api::id;
-use swarm_api::size::format_decimal;
-use swarm_rpc::BackupVolumeRequest;
+use clap::Subcommand;
 
-use super::TargetFlag;
-use super::operation::{DetachFlag, Outcome};
-use crate::client::{Client, call};
+use crate::client::Client;
 
-#[derive(Args, Debug)]
-pub struct BackupFlags {
-    #[command(flatten)]
-    target: TargetFlag,
-    /// Shell command that runs in the task's container and writes a dump into the volume (default:
-    /// the command in the volume's backup policy)
-    #[arg(long, value_name = "COMMAND")]
-    before: Option<String>,
-    /// Count the backup as regular even if it is less than half the size of the previous one
-    #[arg(long)]
-    accept_shrink: bool,
-    /// Create the repository even though the earlier backups are missing from the target
-    #[arg(long)]
-    new_repository: bool,
-    #[command(flatten)]
-    detach: DetachFlag,
-    /// Volume name
-    #[arg(value_name = "VOLUME", value_parser = NonEmptyStringValueParser::new())]
-    volume: String,
+/// Subcommands of `swarmctl volume backup`.
+#[derive(Subcommand, Debug)]
+#[command(defer = true)]
+pub enum BackupCommand {
+    /// Back up a volume, which briefly stops its tasks unless it has a dump command
+    ///
+    /// With a dump command (--before, or x-backup.before in the Compose file), the tasks keep
+    /// running.
+    ///
+    /// Otherwise, the files are uploaded while the tasks run. The tasks are then stopped for a final
+    /// round, which reads only the files that have changed in the meantime. On XFS and Btrfs, the
+    /// tasks are not stopped, but paused while the files are cloned.
+    Create(create::CreateFlags),
+    /// List the backups of a volume
+    #[command(alias = "list")]
+    Ls(ls::LsFlags),
 }
 
-impl BackupFlags {
-    /// Creates a backup and prints its ID, sizes and consistency method.
+impl BackupCommand {
+    /// Runs the subcommand.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let request = BackupVolumeRequest {
-            volume: self.volume,
-            target: self.target.into_name(),
-            before: self.before.unwrap_or_default(),
-            accept_shrink: self.accept_shrink,
-            new_repository: self.new_repository,
-        };
-        let started = call!(client, backup_volume, request)?;
-        self.detach.wait(client, started, describe).await
+        match self {
+            Self::Create(flags) => flags.run(client).await,
+            Self::Ls(flags) => flags.run(client).await,
+        }
     }
-}
-
-fn describe(Outcome { backup, volumes, .. }: &Outcome) -> String {
-    let id = id::short(&backup.id);
-    let size = format_decimal(backup.size_bytes);
-    let added = format_decimal(backup.added_bytes);
-    let consistency = backup.consistency().name();
-
-    let mut text =
-        format!("created backup {id} (size: {size}, added: {added}, consistency: {consistency})");
-    if backup.consistency() == swarm_api::BackupConsistency::Dump {
-        text += &format!(
-            "\nThe dump command exited with 0. Only 'swarmctl volume verify {}' \
-             with a restore command shows that the dump can be loaded.",
-            volumes.join(" ")
-        );
-    }
-    text
 }

@@ -11,7 +11,7 @@ use swarm_docker_types::time::rfc3339;
 use swarm_rpc::VolumeSummary;
 
 use super::lookup::{ClusterVolumes, OnWorker, to_docker_volume};
-use super::{backups, copies};
+use super::{backup, copy};
 use crate::client::Client;
 use crate::output::record::Record;
 use crate::view::inspect::{FormatFlags, print};
@@ -51,7 +51,7 @@ impl InspectFlags {
         if let Some(summary) = cluster.managed() {
             let document = get_managed(&cluster.engine(client, summary), summary).await?;
             let copies: Vec<Record> =
-                copies::fetch(client, name).await?.iter().map(copies::row).collect();
+                copy::ls::fetch(client, name).await?.iter().map(copy::ls::row).collect();
             let state = state(summary).set("Copies", copies);
             return Ok(Record::new().merge(document).set("Cluster", state).into());
         }
@@ -141,7 +141,7 @@ fn operation_record(operation: &VolumeOperation) -> Record {
 fn backup_record(status: &BackupStatus) -> Record {
     Record::new()
         .set("Target", &status.target)
-        .set("Last", status.last.as_ref().map(|backup| backups::row(backup, true)))
+        .set("Last", status.last.as_ref().map(|last| backup::ls::row(last, true)))
         .set("Error", &status.error)
         .set("Schedule", &status.schedule)
         .set("NextBackupAt", rfc3339(status.next_backup_at.as_ref()))

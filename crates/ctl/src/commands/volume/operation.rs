@@ -86,7 +86,7 @@ impl DetachFlag {
         if let Some(shrink) = outcome.backup.describe_shrink() {
             output::diagnostic(format_args!(
                 "warning: {shrink}, so it displaces no other backups: if the data is complete, \
-                 run 'swarmctl volume backup --accept-shrink {name}'"
+                 run 'swarmctl volume backup create --accept-shrink {name}'"
             ));
         }
         if !outcome.retention_error.is_empty() {

@@ -10,7 +10,7 @@ use swarm_docker_types::volume::Volume;
 use swarm_rpc::{RemoveVolumeRequest, VolumeCopyRole};
 use tokio::time::{sleep, timeout};
 
-use super::copies;
+use super::copy;
 use super::lookup::{ClusterVolumes, OnWorker};
 use crate::client::{Client, call};
 use crate::{batch, output};
@@ -59,7 +59,7 @@ impl RmFlags {
         }
 
         if self.purge {
-            let copies = copies::fetch(client, name).await?;
+            let copies = copy::ls::fetch(client, name).await?;
             if copies.iter().any(|copy| copy.role() == VolumeCopyRole::Removed) {
                 call!(client, remove_volume, request)?;
                 return Ok(());

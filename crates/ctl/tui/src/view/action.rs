@@ -67,7 +67,7 @@ impl View {
         match key {
             KeyCode::Enter => self.show_tasks(TaskScope::Service(id.to_owned())),
             KeyCode::Char('l') => {
-                let container = service.spec.as_ref().and_then(|spec| spec.container());
+                let container = service.container();
                 let has_tty = container.is_some_and(|container| container.tty);
                 return Some(follow_logs_action(id, has_tty));
             }

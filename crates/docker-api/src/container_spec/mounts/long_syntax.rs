@@ -7,37 +7,26 @@ use swarm_spec::mount::{check_options, check_subpath, check_tmpfs_option};
 
 use super::{InvalidMount, parse_absolute, parse_target};
 use crate::error::{Error, Result};
-use crate::fields::Fields;
-
-/// The option objects that only one mount type accepts.
-const OPTION_FIELDS: [(&str, &str); 3] =
-    [("BindOptions", "bind"), ("VolumeOptions", "volume"), ("ImageOptions", "image")];
 
 /// Parses and validates a mount.
-pub(super) fn parse(fields: Fields) -> Result<Mount> {
-    // Decoding does not distinguish an empty option object from a missing one.
-    let present_options: Vec<_> =
-        OPTION_FIELDS.into_iter().filter(|(field, _)| fields.has(field)).collect();
-    let mount: docker::Mount = fields.decode()?;
-
-    let mount_type = mount.r#type.clone();
-    convert(mount, &present_options).map_err(|reason| {
-        Error::invalid(format!("invalid mount config for type {mount_type:?}: {reason}"))
+pub(super) fn parse(mount: &docker::Mount) -> Result<Mount> {
+    convert(mount.clone()).map_err(|reason| {
+        Error::invalid(format!("invalid mount config for type {:?}: {reason}", mount.r#type))
     })
 }
 
-/// Converts a decoded mount. `present_options` are the entries of [`OPTION_FIELDS`] that it has.
-fn convert(
-    mount: docker::Mount,
-    present_options: &[(&'static str, &str)],
-) -> Result<Mount, InvalidMount> {
+fn convert(mount: docker::Mount) -> Result<Mount, InvalidMount> {
     if mount.target.is_empty() {
         return Err(InvalidMount::EmptyField("Target"));
     }
     let target = parse_target(&mount.target)?;
 
-    for &(field, mount_type) in present_options {
-        if mount_type != mount.r#type {
+    for (field, is_present, mount_type) in [
+        ("BindOptions", mount.bind_options.is_some(), "bind"),
+        ("VolumeOptions", mount.volume_options.is_some(), "volume"),
+        ("ImageOptions", mount.image_options.is_some(), "image"),
+    ] {
+        if is_present && mount_type != mount.r#type {
             return Err(InvalidMount::UnexpectedField(field));
         }
     }
@@ -57,7 +46,7 @@ fn parse_source(mount: docker::Mount) -> Result<(MountKind, MountOptions), Inval
         "volume" => Ok(volume(to_api(mount)?)),
         "tmpfs" => Ok((tmpfs(to_api(mount)?)?, MountOptions::default())),
         "image" => {
-            let subpath = mount.image_options.subpath;
+            let subpath = mount.image_options.unwrap_or_default().subpath;
             check_subpath(&subpath)?;
             let options = MountOptions { subpath: subpath.into(), ..MountOptions::default() };
             Ok((MountKind::Image { reference: mount.source }, options))

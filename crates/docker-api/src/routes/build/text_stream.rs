@@ -1,4 +1,6 @@
 //! Version 1 of `POST /build`, which reports progress as the text of Docker's classic builder.
+//!
+//! In Docker: <https://github.com/moby/moby/blob/v28.5.2/builder/dockerfile/builder.go>.
 
 use std::sync::Arc;
 
@@ -32,7 +34,9 @@ pub async fn build(
 
     let context = match context {
         Some(context) => context,
-        None => api.builder().fetch_context(&remote).await.map_err(to_api_error)?,
+        None => {
+            api.builder().fetch_context(&remote, &request.build_args).await.map_err(to_api_error)?
+        }
     };
     let dockerfile = context.take_dockerfile(&dockerfile_path).await.map_err(to_api_error)?;
     request.dockerfile = dockerfile.clone();
@@ -71,6 +75,12 @@ pub async fn build(
             if let BuildError::Step { lines, .. } = &error {
                 let name = dockerfile_display_name(&dockerfile_path);
                 progress.send(ProgressMessage::stream(excerpt(&dockerfile, name, *lines))).await;
+            }
+            // A quiet build has sent nothing yet, and reports its error in the status code.
+            if error.is_registry_outage() && !is_quiet {
+                let line = ProgressMessage::temporary_error(error.to_string());
+                progress.send_failure(StatusCode::INTERNAL_SERVER_ERROR, line).await;
+                return Ok(());
             }
             report_failure(progress, error).await
         }

@@ -29,6 +29,14 @@ pub fn config(
     let command = if is_overridden { &spec.cmd } else { &image.cmd };
     let mut volumes = key_set(image.volumes.keys());
     volumes.extend(echoed.volumes.clone().unwrap_or_default());
+
+    // A port that was requested as `80` is not reported as `80/tcp`.
+    let mut exposed_ports = key_set(net_state.exposed_ports(container));
+    exposed_ports.retain(|port, _| {
+        port.strip_suffix("/tcp").is_none_or(|number| !echoed.exposed_ports.contains_key(number))
+    });
+    exposed_ports.extend(echoed.exposed_ports.clone());
+
     let has_workdir = spec.workdir.is_some() || !image.working_dir.is_empty();
     let mac = settings.endpoints.first().and_then(|endpoint| endpoint.mac);
 
@@ -36,7 +44,7 @@ pub fn config(
         hostname: plan.hostname.clone(),
         domainname: plan.domainname.clone().unwrap_or_default(),
         user: plan.user.clone(),
-        exposed_ports: key_set(net_state.exposed_ports(container)),
+        exposed_ports,
         tty: spec.tty,
         open_stdin: spec.stdin,
         env: merge_env(spec, &image.env),

@@ -51,6 +51,9 @@ pub async fn create(
 
     mounts::resolve(&api, version, &request.volumes_from, &mut request.spec.mounts)?;
     let runtime = api.engine().runtime_config();
+    runtime
+        .find_runtime(&request.spec.runtime)
+        .map_err(|error| Error::invalid(error.to_string()))?;
     request.unset_modes.apply_defaults(runtime, version, &mut request.spec);
 
     let ContainerCreate { mut spec, mut settings, endpoints, devices, .. } = request;

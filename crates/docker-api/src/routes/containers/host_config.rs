@@ -64,10 +64,9 @@ pub fn host_config(container: &ContainerState, task: Option<&Task>) -> Value {
 }
 
 /// Returns the value that the create request has for a `HostConfig` key, unless it is null or an
-/// empty string. The client may have used any capitalization.
+/// empty string.
 fn requested_value<'a>(settings: &'a ContainerSettings, key: &str) -> Option<&'a Value> {
-    let requested = settings.request["HostConfig"].as_object()?;
-    let (_, value) = requested.iter().find(|(name, _)| name.eq_ignore_ascii_case(key))?;
+    let value = &settings.request["HostConfig"][key];
     (!value.is_null() && *value != "").then_some(value)
 }
 
@@ -129,7 +128,11 @@ fn effective_config(container: &ContainerState, settings: &ContainerSettings) ->
         readonly_paths: restricted_paths.read_only,
         readonly_rootfs: spec.read_only,
         restart_policy: restart_policy(container, settings.restart),
-        runtime: DEFAULT_RUNTIME.into(),
+        runtime: plan
+            .runtime
+            .as_ref()
+            .map_or(DEFAULT_RUNTIME, |runtime| runtime.name.as_str())
+            .into(),
         security_opt: non_empty(security_options(spec)),
         shm_size: plan.shm_size.cast_signed(),
         sysctls: spec.sysctls.clone(),
@@ -164,7 +167,7 @@ fn restart_policy(container: &ContainerState, policy: RestartPolicy) -> docker::
         RestartPolicy::Always => ("always", 0),
         RestartPolicy::UnlessStopped => ("unless-stopped", 0),
     };
-    docker::RestartPolicy { name: name.to_owned(), maximum_retry_count: max_retries }
+    docker::RestartPolicy { name: name.to_owned(), maximum_retry_count: max_retries.into() }
 }
 
 /// Converts the container's current resource limits.

@@ -52,6 +52,7 @@ pub fn summary(
         },
         network_settings: SummaryNetworkSettings { networks: networks.into_settings() },
         mounts: mount_points(container),
+        health: None,
     }
 }
 

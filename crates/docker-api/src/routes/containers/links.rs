@@ -1,5 +1,7 @@
 //! Legacy link names of the form `/CONTAINER/ALIAS`, which Docker treats as additional names of the
 //! link's target.
+//!
+//! In Docker: <https://github.com/moby/moby/blob/v28.5.2/daemon/links.go>.
 
 use std::collections::HashMap;
 

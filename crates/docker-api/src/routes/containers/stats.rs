@@ -221,6 +221,12 @@ pub async fn top(
         return Err(Error::new(StatusCode::CONFLICT, message));
     }
 
+    // The host sees only the processes of the sandbox itself.
+    if let Some(runtime) = container.plan().runtime.as_ref().filter(|runtime| runtime.is_gvisor()) {
+        let message = format!("runtime {} does not support top: run ps with exec", runtime.name);
+        return Err(Error::new(StatusCode::NOT_IMPLEMENTED, message));
+    }
+
     // `ps` sees all processes of the host, and its options can defeat any filter of its output. For
     // example, `-o lstart,uid,pid` shifts the columns, because `lstart` prints five words.
     let args = match query.get("ps_args") {

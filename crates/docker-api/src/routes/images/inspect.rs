@@ -70,11 +70,11 @@ pub fn identity(repositories: BTreeSet<String>) -> Option<Identity> {
 pub fn healthcheck(check: &Healthcheck) -> container::Healthcheck {
     container::Healthcheck {
         test: check.test.clone(),
-        interval: nanos_or_zero(check.interval),
-        timeout: nanos_or_zero(check.timeout),
-        start_period: nanos_or_zero(check.start_period),
-        start_interval: nanos_or_zero(check.start_interval),
-        retries: check.retries.unwrap_or(0),
+        interval: nanos_or_zero(check.interval).cast_signed(),
+        timeout: nanos_or_zero(check.timeout).cast_signed(),
+        start_period: nanos_or_zero(check.start_period).cast_signed(),
+        start_interval: nanos_or_zero(check.start_interval).cast_signed(),
+        retries: check.retries.unwrap_or(0).into(),
     }
 }
 

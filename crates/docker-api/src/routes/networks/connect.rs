@@ -44,7 +44,7 @@ pub async fn connect(
         api.deny_operator("managing a standalone container")?;
         let id_and_name = network_id_and_name(reference, &network);
         let network = resolve_network(reference, network)?;
-        let endpoint = Endpoint { network, ..parse_endpoint(config)? };
+        let endpoint = Endpoint { network, ..parse_endpoint(config.decode()?)? };
         api.containers().connect(&container_id, endpoint).await?;
         emit_event(api, "connect", &id_and_name, &container_id);
         return Ok(());

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use ipnet::IpNet;
 use swarm_api::object::Stored;
 use swarm_api::time::from_nanos;
 use swarm_api::{Annotations, IpamConfig, Meta, Network, NetworkSpec};
@@ -123,6 +124,17 @@ pub fn to_spec(options: &NetworkOptions, driver: &str) -> NetworkSpec {
         ..IpamConfig::default()
     });
 
+    // A requested subnet is reported as it was written. Terraform would replace the network if the
+    // subnet had a gateway that the request has not named.
+    let mut ipam: Vec<IpamConfig> = ipv4.into_iter().chain(extras).chain(ipv6).collect();
+    for (subnet, gateway) in request.subnets {
+        let canonical = text(subnet.parse::<IpNet>().ok().map(|subnet| subnet.trunc()));
+        match ipam.iter().position(|config| config.subnet == canonical || config.subnet == subnet) {
+            Some(index) => ipam[index] = IpamConfig { subnet, gateway, ..ipam[index].clone() },
+            None => ipam.push(IpamConfig { subnet, gateway, ..IpamConfig::default() }),
+        }
+    }
+
     NetworkSpec {
         annotations: Some(Annotations { name: options.name.clone(), labels: request.labels }),
         driver: driver.to_owned(),
@@ -131,7 +143,7 @@ pub fn to_spec(options: &NetworkOptions, driver: &str) -> NetworkSpec {
         attachable: request.attachable,
         ingress: false,
         ipv6: options.has_ipv6,
-        ipam: ipv4.into_iter().chain(extras).chain(ipv6).collect(),
+        ipam,
         ipam_options: request.ipam_options,
         config_from: request.config_from,
     }

@@ -151,7 +151,21 @@ fn local_config(spec: NetworkSpec) -> Result<LocalConfig> {
     };
 
     for config in spec.ipam {
+        if !config.subnet.is_empty() {
+            local.request.subnets.insert(config.subnet.clone(), config.gateway.clone());
+        }
+
         if let Ok(subnet) = config.subnet.parse::<Ipv6Net>() {
+            // As in Docker, an IPv6 subnet is unused unless IPv6 is enabled.
+            if !local.has_ipv6 {
+                continue;
+            }
+            if !config.ip_range.is_empty() || !config.reserved.is_empty() {
+                return Err(Error::invalid(format!(
+                    "subnet {subnet} cannot have an ip-range or auxiliary addresses, because IPv6 \
+                     addresses are derived from IPv4 addresses: set them on the IPv4 subnet"
+                )));
+            }
             if local.subnet6.replace(subnet).is_some() {
                 return Err(Error::unsupported("a second IPv6 subnet"));
             }
@@ -229,6 +243,10 @@ fn parse_ipam(ipam: Ipam) -> Result<Vec<IpamConfig>> {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::{Value, json};
+    use swarm_api::Network;
+    use swarm_docker_types::network::NetworkInspect;
+
     use super::*;
 
     fn parse(json: &str) -> Result<NetworkSpec> {
@@ -262,7 +280,59 @@ mod tests {
         assert_eq!(local.subnet.unwrap().to_string(), "192.0.2.0/24");
         assert_eq!(local.gateway.unwrap().to_string(), "192.0.2.9");
         assert_eq!(local.request.labels["a"], "b");
-        assert!(local.subnet6.is_some());
+        assert_eq!(local.subnet6, None, "IPv6 is not enabled");
+    }
+
+    #[test]
+    fn local_network_reads_back_its_subnets() {
+        let config = json!([{"Subnet": "192.0.2.0/24"}, {"Subnet": "fd00:0557::/64"}]);
+        for has_ipv6 in [false, true] {
+            let body = json!({"EnableIPv6": has_ipv6, "IPAM": {"Config": config}});
+            let parsed = super::parse(serde_json::from_value(body).unwrap(), None).unwrap();
+            let ScopedSpec::Local(mut local) = parsed else { panic!("{parsed:?}") };
+            local.gateway = "192.0.2.1".parse().ok();
+
+            let spec = crate::routes::networks::local::to_spec(&local, "bridge");
+            let read: Vec<_> = spec.ipam.iter().map(|c| (&*c.subnet, &*c.gateway)).collect();
+            assert_eq!(read, [("192.0.2.0/24", ""), ("fd00:0557::/64", "")]);
+            assert_eq!(spec.ipv6, has_ipv6);
+        }
+    }
+
+    /// Returns the response to `inspect` for a network without allocated addresses.
+    fn read_back(request: &Value) -> Value {
+        let parsed = super::parse(serde_json::from_value(request.clone()).unwrap(), None);
+        let (id, spec) = match parsed.unwrap() {
+            ScopedSpec::Swarm(spec) => ("n1".to_owned(), spec),
+            ScopedSpec::Local(local) | ScopedSpec::ConfigOnly(local) => {
+                ("0".repeat(64), crate::routes::networks::local::to_spec(&local, &local.driver))
+            }
+        };
+        json!(NetworkInspect::from(&Network { id, spec: Some(spec), ..Network::default() }))
+    }
+
+    #[test]
+    fn fields_read_back_as_absent_zero_and_another_value() {
+        let mtu = json!({"com.docker.network.driver.mtu": "1400"});
+        for driver in ["bridge", "overlay"] {
+            for (key, zero, other) in [
+                ("Attachable", json!(false), json!(true)),
+                ("EnableIPv6", json!(false), json!(true)),
+                ("Internal", json!(false), json!(true)),
+                ("Labels", json!({}), json!({"a": ""})),
+                ("Options", json!({}), mtu.clone()),
+            ] {
+                let mut request = json!({"Name": "net", "Driver": driver});
+                assert_eq!(read_back(&request)[key], zero, "{request}");
+
+                for value in [zero, other] {
+                    request[key] = value;
+                    let response = read_back(&request);
+                    assert_eq!(response[key], request[key], "{request}");
+                    assert_eq!(response["Driver"], driver);
+                }
+            }
+        }
     }
 
     #[test]
@@ -272,6 +342,10 @@ mod tests {
             (r#"{"Name":"net","Driver":"ipvlan","ConfigFrom":{"Network":"absent"}}"#, 404),
             (r#"{"Name":"net","Driver":"overlay","Scope":"local"}"#, 403),
             (r#"{"Name":"net","Driver":"host"}"#, 403),
+            (
+                r#"{"EnableIPv6":true,"IPAM":{"Config":[{"Subnet":"fd00::/64","IPRange":"fd00::/80"}]}}"#,
+                400,
+            ),
             (r#"{"Name":"net","Driver":"weave"}"#, 404),
             (r#"{"Name":"net","Internal":true,"ConfigOnly":true}"#, 403),
             (r#"{"Name":"net","Driver":"overlay","EnableIPv4":false}"#, 400),

@@ -51,10 +51,11 @@ pub async fn df(
         return Ok(Json(usage).into_response());
     }
 
-    // One version has both forms, unless the new one has the lists too.
+    // The changelog removes the old form in 1.53, but Moby still sends it unless the client shows
+    // with `verbose` that it knows the new one. docker-py depends on that.
     let is_verbose = query.flag("verbose");
     let mut summaries = Summaries::new(&usage, is_verbose);
-    summaries.legacy = (version == DOCKER_29 && !is_verbose).then_some(&usage);
+    summaries.legacy = (!is_verbose).then_some(&usage);
     Ok(Json(summaries).into_response())
 }
 

@@ -1,5 +1,6 @@
 //! `/info`: information about the host, the engine and the node's cluster membership.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
@@ -16,7 +17,7 @@ use swarm_docker_types::system::info::{
 };
 use swarm_docker_types::time::rfc3339;
 use swarm_docker_types::wire::Mirror;
-use swarm_engine::{Phase, cdi, cgroup};
+use swarm_engine::{Phase, RuntimeConfig, cdi, cgroup};
 use swarm_rpc::{GetClusterRequest, InfoResponse, ListNodesRequest};
 
 use super::{fetch_membership, is_manager};
@@ -55,6 +56,8 @@ pub async fn info(
     Ok(Json(Info {
         registry_config: registry_config(&insecure, &registries.mirrors),
         cdi_spec_dirs: cdi_dirs.iter().map(|dir| dir.to_string_lossy().into_owned()).collect(),
+        runtimes: runtimes(api.engine().runtime_config()),
+        default_runtime: api.engine().runtime_config().default_runtime.clone(),
         discovered_devices: non_empty(cdi_devices(cdi_dirs).await),
         bridge_nf_iptables: legacy_flag,
         bridge_nf_ip6tables: legacy_flag,
@@ -87,6 +90,15 @@ async fn cdi_devices(spec_dirs: Vec<PathBuf>) -> Vec<DeviceInfo> {
         .into_iter()
         .map(|id| DeviceInfo { source: "cdi".into(), id })
         .collect()
+}
+
+/// Returns the built-in and the registered runtimes by name.
+fn runtimes(config: &RuntimeConfig) -> BTreeMap<String, Runtime> {
+    let mut runtimes = BTreeMap::from([(DEFAULT_RUNTIME.into(), Runtime { path: RUNTIME.into() })]);
+    for runtime in &config.runtimes {
+        runtimes.insert(runtime.name.clone(), Runtime { path: runtime.path.display().to_string() });
+    }
+    runtimes
 }
 
 /// Returns host information that is independent of the workload.
@@ -141,8 +153,6 @@ fn static_info() -> Info {
         cpu_set: true,
         ipv4_forwarding: true,
         index_server_address: "https://index.docker.io/v1/".into(),
-        runtimes: [(DEFAULT_RUNTIME.into(), Runtime { path: RUNTIME.into() })].into(),
-        default_runtime: DEFAULT_RUNTIME.into(),
         live_restore_enabled: true,
         init_binary: RUNTIME.into(),
         ..Info::default()

@@ -46,7 +46,7 @@ fn reject_unsupported(request: &SolveRequest) -> Result<(), BuildkitError> {
     if has_graph {
         return Err(BuildkitError::Unsupported("solving an LLB graph".to_owned()));
     }
-    if request.source_policy.is_some() || !request.source_policy_session.is_empty() {
+    if request.source_policy.is_some() {
         return Err(BuildkitError::Unsupported("source policy".to_owned()));
     }
     if request.proxy_network {
@@ -126,7 +126,9 @@ impl Control for ControlService {
         // Ignore unsupported entitlements here. `reject_unsupported` reports them after the job is
         // registered, so that the client's status request still finds the job.
         let granted = request.entitlements.iter().filter_map(|name| name.parse().ok()).collect();
-        let job = Arc::new(Job::new(&request.r#ref, &request.session, granted));
+        let mut job = Job::new(&request.r#ref, &request.session, granted);
+        job.offers_policy = !request.source_policy_session.is_empty();
+        let job = Arc::new(job);
         let _guard = self.0.start_job(&job)?;
         reject_unsupported(&request)?;
 

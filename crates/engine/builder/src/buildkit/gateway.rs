@@ -58,7 +58,12 @@ impl GatewayService {
         // Boxed, because the caller uses `#[async_trait]` (ADR 104).
         Box::pin(async move {
             if request.definition.as_ref().is_some_and(|definition| !definition.def.is_empty()) {
-                return Err(BuildkitError::Unsupported("solving an LLB graph".to_owned()).into());
+                // buildx continues without a policy file if the message contains "not found" (see
+                // `isFileNotFoundError` in its `build/policy_loader.go`). `Solve` looks for that
+                // file itself, once it has fetched the context.
+                let message =
+                    "LLB solver not found: solving an LLB graph is not supported by this daemon";
+                return Err(Status::unimplemented(message));
             }
             if !request.source_policies.is_empty() {
                 return Err(BuildkitError::Unsupported("source policy".to_owned()).into());

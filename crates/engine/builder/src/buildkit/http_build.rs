@@ -73,7 +73,9 @@ pub async fn run(
     };
 
     let run = async {
-        let result = job.cancel.run_until_cancelled(build_and_export(service, &job, build)).await;
+        // Boxed for the same reason as in `Solve::run`.
+        let build = Box::pin(build_and_export(service, &job, build));
+        let result = job.cancel.run_until_cancelled(build).await;
         // This closes the progress stream.
         drop(guard);
         result.unwrap_or(Err(BuildkitError::Interrupted))

@@ -28,6 +28,8 @@ pub struct Job {
     /// Entitlements granted in the `Solve` request of the `Control` service. They apply to every
     /// build that the client starts through the gateway.
     pub entitlements: Vec<Entitlement>,
+    /// Whether the client offers to evaluate a source policy.
+    pub offers_policy: bool,
     pub progress: Progress,
     /// Canceled when the client stops waiting for the build.
     pub cancel: CancellationToken,
@@ -45,6 +47,7 @@ impl Job {
             session_id: session_id.to_owned(),
             credentials: Arc::default(),
             entitlements,
+            offers_policy: false,
             progress: Progress::new(id),
             cancel: CancellationToken::new(),
             has_started: AtomicBool::new(false),

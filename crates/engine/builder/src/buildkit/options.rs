@@ -8,10 +8,12 @@ use swarm_image::Platform;
 
 use crate::{Context, Request};
 use serde_json::Value;
+use swarm_dockerfile::is_supported_frontend;
 use swarm_engine::Ulimit;
 use swarm_standalone::host_config::NetworkMode;
 
 use crate::buildkit::error::{BuildkitError, Result};
+use crate::git::parse_bool;
 
 /// Placeholder host gateway address reported to clients. It is from a reserved range (RFC 5737).
 pub const HOST_GATEWAY_IP: &str = "192.0.2.254";
@@ -26,8 +28,8 @@ const DOCKERFILE_FRONTEND: &str = "dockerfile.v0";
 const GATEWAY_FRONTEND: &str = "gateway.v0";
 /// Build argument that overrides the `hostname` option.
 const HOSTNAME_ARG: &str = "BUILDKIT_SANDBOX_HOSTNAME";
-/// Frontend images that the built-in Dockerfile frontend replaces.
-const BUILTIN_FRONTEND_IMAGES: [&str; 2] = ["docker/dockerfile", "docker.io/docker/dockerfile"];
+/// Build argument that forces or forbids a multi-platform result.
+const MULTI_PLATFORM_ARG: &str = "BUILDKIT_MULTI_PLATFORM";
 
 /// Parsed frontend options.
 #[derive(Default)]
@@ -108,6 +110,14 @@ impl Options {
         }
 
         let request = &mut options.request;
+        if let Some(value) = request.build_args.get(MULTI_PLATFORM_ARG)
+            && !value.is_empty()
+            && parse_bool(MULTI_PLATFORM_ARG, value)? != (options.platforms.len() > 1)
+        {
+            let count = options.platforms.len().max(1);
+            return unsupported(&format!("{MULTI_PLATFORM_ARG}={value} with {count} platform(s)"));
+        }
+
         let hostname = request.build_args.get(HOSTNAME_ARG).filter(|name| !name.is_empty());
         request.hostname = hostname.cloned().or(request.hostname.take());
         Ok(options)
@@ -147,9 +157,13 @@ impl Options {
             "ulimit" => request.ulimits = parse_ulimits(&value)?,
             "cache-from" => request.cache_from.extend(split_list(&value)),
             "cache-imports" => request.cache_from.extend(cache_images(&value)),
+            "memory" | "memswap" | "cpushares" | "cpuperiod" | "cpuquota" | "cpusetcpus"
+            | "cpusetmems" => {
+                return unsupported(&format!("resource limit {name}"));
+            }
             "requestid" if value == LINT_REQUEST => return unsupported("--check"),
             "requestid" => return unsupported(&format!("frontend request {value}")),
-            "source" if !is_builtin_frontend(&value) => {
+            "source" if !is_supported_frontend(&value) => {
                 return unsupported(&format!("syntax {value}"));
             }
             _ => {}
@@ -211,14 +225,6 @@ fn parse_source(name: &str, value: &str) -> Result<ContextSource> {
     }
 }
 
-fn is_builtin_frontend(image: &str) -> bool {
-    BUILTIN_FRONTEND_IMAGES.iter().any(|frontend| {
-        image
-            .strip_prefix(frontend)
-            .is_some_and(|rest| rest.is_empty() || rest.starts_with([':', '@']))
-    })
-}
-
 fn split_list(text: &str) -> Vec<String> {
     text.split(',').filter(|part| !part.is_empty()).map(str::to_owned).collect()
 }
@@ -263,20 +269,15 @@ fn parse_hosts(text: &str) -> Result<Vec<(String, String)>> {
 fn parse_ulimits(text: &str) -> Result<Vec<Ulimit>> {
     let mut ulimits = Vec::new();
     for entry in split_list(text) {
-        let (name, limits) = entry.split_once('=').unwrap_or((&entry, ""));
-        let (soft, hard) = limits.split_once(':').unwrap_or((limits, limits));
-        ulimits.push(Ulimit {
-            name: name.to_owned(),
-            soft: parse_limit(soft)?,
-            hard: parse_limit(hard)?,
-        });
+        let Some(ulimit) = swarm_spec::kernel::parse_ulimit(&entry) else {
+            let expected = "NAME=SOFT[:HARD]";
+            return Err(BuildkitError::Invalid { name: "ulimit", value: entry, expected });
+        };
+        // -1 becomes the kernel's value for unlimited.
+        let (soft, hard) = (ulimit.soft.cast_unsigned(), ulimit.hard.cast_unsigned());
+        ulimits.push(Ulimit { name: ulimit.name, soft, hard });
     }
     Ok(ulimits)
-}
-
-/// Parses the value of a ulimit, in which -1 means unlimited.
-fn parse_limit(text: &str) -> Result<u64> {
-    if text == "-1" { Ok(u64::MAX) } else { parse_number("ulimit", text) }
 }
 
 /// Returns the image references in `cache-imports`. Other entries are ignored, because caches only
@@ -338,8 +339,10 @@ mod tests {
             ("attest:sbom", "", "attest:sbom"),
             ("context:a", "oci-layout://b", "oci-layout://b"),
             ("platform", "linux/amd64,foobar", "foobar"),
-            ("source", "docker/dockerfile-upstream", "docker/dockerfile-upstream"),
+            ("source", "other/dockerfile", "other/dockerfile"),
             ("requestid", "frontend.lint", "--check"),
+            ("memory", "1024", "resource limit memory"),
+            ("build-arg:BUILDKIT_MULTI_PLATFORM", "1", "BUILDKIT_MULTI_PLATFORM=1"),
             ("force-network-mode", "mine", "mine"),
         ] {
             let error = parse(&[(name, value)]).err().unwrap().to_string();

@@ -62,7 +62,9 @@ impl<'a> Solve<'a> {
     /// Runs the build until it completes or the job is canceled. Returns one result per platform.
     pub async fn run(&mut self) -> Result<Vec<BuildResult>> {
         let job = self.job;
-        let results = job.cancel.run_until_cancelled(self.build_all()).await;
+        // `run_until_cancelled` doubles the size of a future. Without the box, the frames of the
+        // callers overflow the stack in a debug build.
+        let results = job.cancel.run_until_cancelled(Box::pin(self.build_all())).await;
         results.unwrap_or(Err(BuildkitError::Interrupted))
     }
 
@@ -73,6 +75,7 @@ impl<'a> Solve<'a> {
             None => None,
         };
         let excludes = self.load_dockerfile(remote.as_ref()).await?;
+        self.reject_policy(remote.as_ref()).await?;
         let file = Dockerfile::parse(&self.dockerfile.text)?;
 
         let context = match remote {
@@ -109,6 +112,22 @@ impl<'a> Solve<'a> {
             results.push(build.await?);
         }
         Ok(results)
+    }
+
+    /// Rejects a build that has a source policy, which would not be enforced. For a remote or piped
+    /// context, buildx offers a policy even if there is none.
+    async fn reject_policy(&self, remote: Option<&Context>) -> Result<()> {
+        if !self.job.offers_policy {
+            return Ok(());
+        }
+
+        let name = format!("{}.rego", self.dockerfile.name);
+        if let Some(context) = remote
+            && context.read_text(&name).await?.is_none()
+        {
+            return Ok(());
+        }
+        Err(BuildkitError::Unsupported("source policy".to_owned()))
     }
 
     /// Builds one image. `display_platform` is included in step names for multi-platform builds.
@@ -235,7 +254,8 @@ impl<'a> Solve<'a> {
             RemoteContext::Uploaded(context) => Ok(context),
             RemoteContext::Piped(id) => self.fetch_piped(&id).await,
             RemoteContext::Url(address) => {
-                self.service.builder.fetch_context(&address).await.map_err(Into::into)
+                let build_args = &self.options.request.build_args;
+                self.service.builder.fetch_context(&address, build_args).await.map_err(Into::into)
             }
         };
         task.finish(context).await
@@ -263,7 +283,8 @@ impl<'a> Solve<'a> {
             let context = match source {
                 ContextSource::Image(image) => NamedContext::Image(image),
                 ContextSource::Url(url) => {
-                    NamedContext::Files(self.service.builder.fetch_context(&url).await?)
+                    let no_args = BTreeMap::new();
+                    NamedContext::Files(self.service.builder.fetch_context(&url, &no_args).await?)
                 }
                 ContextSource::Input(input) => {
                     NamedContext::Build(self.input_result(&input).await?)

@@ -31,7 +31,26 @@ const GATEWAY_CAPS: [&str; 10] = [
     "gateway.solve.metadata",
     "gateway.warnings",
 ];
-const LLB_CAPS: [&str; 1] = ["exporter.multiple"];
+/// All but the first two are those of the graph in which buildx looks for the policy file of a
+/// remote context. Without them, buildx fails before it sends that graph.
+const LLB_CAPS: [&str; 16] = [
+    "exporter.multiple",
+    "gc.freespacefilter",
+    "constraints",
+    "platform",
+    "meta.description",
+    "file.base",
+    "source.http",
+    "source.git",
+    "source.git.checksum",
+    "source.git.fullurl",
+    "source.git.httpauth",
+    "source.git.keepgitdir",
+    "source.git.knownsshhosts",
+    "source.git.mountsshsock",
+    "source.git.skipsubmodules",
+    "source.git.subdir",
+];
 
 pub fn version() -> BuildkitVersion {
     BuildkitVersion {

@@ -1,4 +1,6 @@
+use std::collections::BTreeSet;
 use std::fs;
+use std::path::PathBuf;
 
 use tempfile::TempDir;
 
@@ -19,6 +21,9 @@ fn trees() -> (TempDir, Tree, Tree) {
     fs::write(image.join("app/file"), "").unwrap();
     std::os::unix::fs::symlink("app/file", image.join("to-file")).unwrap();
     std::os::unix::fs::symlink("/app/new", image.join("to-new")).unwrap();
+    for (name, target) in [("one", "/app/file"), ("two", "/app"), ("deep", "/app")] {
+        std::os::unix::fs::symlink(target, image.join("etc").join(name)).unwrap();
+    }
     let tree = |path: PathBuf| Tree::new(vec![path]);
     let (context, image) = (tree(context), tree(image));
     (dir, context, image)
@@ -37,7 +42,9 @@ fn cancelable_layer_paths(line: &str, cancel: CancellationToken) -> Result<Vec<S
     let mut items = Vec::new();
     for source in &copy.sources {
         items.push(match source {
-            Source::Path(path) => CopySource::Files(sources::find(&context, path)?),
+            Source::Path(path) => {
+                CopySource::Files(sources::find(&context, path, matching(&copy))?)
+            }
             Source::Heredoc(heredoc) => CopySource::Heredoc {
                 name: heredoc.delimiter.clone(),
                 text: heredoc.content.clone(),
@@ -45,14 +52,17 @@ fn cancelable_layer_paths(line: &str, cancel: CancellationToken) -> Result<Vec<S
         });
     }
     let target = crate::image_state::normalize_path(&Path::new("/").join(&copy.target));
-    let entries = layer_entries(&copy, items, &target, image, 0, cancel)?;
+    Ok(entry_names(&layer_entries(&copy, items, &context, &target, image, 0, cancel)?))
+}
+
+fn entry_names(entries: &LayerEntries) -> Vec<String> {
     let mut archive = Vec::new();
     entries.write(&mut archive, None).unwrap();
     let mut archive = tar::Archive::new(archive.as_slice());
     let name = |entry: std::io::Result<tar::Entry<'_, _>>| {
         entry.unwrap().path().unwrap().to_string_lossy().into_owned()
     };
-    Ok(archive.entries().unwrap().map(name).collect())
+    archive.entries().unwrap().map(name).collect()
 }
 
 #[test]
@@ -70,6 +80,20 @@ fn destinations_match_docker() {
         ("COPY --exclude=*/*.md --exclude=two src /x", "x x/deep"),
         ("COPY --parents src/deep/three.md /x/", "x x/src x/src/deep x/src/deep/three.md"),
         ("COPY --parents src/./deep /x/", "x x/deep x/deep/three.md"),
+        // A name that is appended to the destination replaces a symlink.
+        ("COPY one /etc", "etc etc/one"),
+        ("COPY src/t* /etc/", "etc etc/two"),
+        ("COPY <<one /etc/\ntext\none", "etc etc/one"),
+        ("COPY one /etc/one", "app app/file"),
+        ("COPY one /etc/two", "app app/one"),
+        // The first source decides what a new destination is.
+        ("COPY one src/two /x", "x"),
+        ("COPY src/deep one /x", "x x/one x/three.md"),
+        ("COPY one /x/y/..", "x"),
+        ("COPY **/three.md /x/", ""),
+        ("COPY --exclude=one one /x/", "x x/one"),
+        ("COPY --exclude=* --exclude=!deep/*.md src /x", "x x/deep x/deep/three.md"),
+        ("COPY --parents --exclude=src/deep src /x", "x x/src x/src/two"),
         ("COPY none* /x/", ""),
         ("COPY <<doc /x/\ntext\ndoc", "x x/doc"),
     ] {
@@ -86,8 +110,9 @@ fn extracted_archive_replaces_existing_entries() {
     let old = Tree::new(vec![dir.path().join("old")]);
     let root = context.resolve(Path::new("src"), true).unwrap().target().unwrap().clone();
     let mut entries = LayerEntries::new(old, 7);
-    entries.add_unpacked(&root, Path::new("/")).unwrap();
-    entries.add_unpacked(&root, Path::new("/new")).unwrap();
+    let list_dirs = || Ok(BTreeSet::from([PathBuf::from("deep")]));
+    entries.add_unpacked(&root, Path::new("/"), list_dirs).unwrap();
+    entries.add_unpacked(&root, Path::new("/new"), list_dirs).unwrap();
     let mut archive = Vec::new();
     entries.write(&mut archive, None).unwrap();
     let mut archive = tar::Archive::new(archive.as_slice());
@@ -105,10 +130,21 @@ fn extracted_archive_replaces_existing_entries() {
 }
 
 #[test]
+fn directory_that_an_archive_does_not_list_keeps_a_symlink() {
+    let (_dir, context, image) = trees();
+    let root = context.resolve(Path::new("src"), true).unwrap().target().unwrap().clone();
+    let mut entries = LayerEntries::new(image, 0);
+    entries.add_unpacked(&root, Path::new("/etc"), || Ok(BTreeSet::new())).unwrap();
+
+    assert_eq!(entry_names(&entries), ["app", "app/three.md", "etc", "etc/two"]);
+}
+
+#[test]
 fn rejects_invalid_copy_instructions() {
     for (line, expected) in [
         ("COPY none /x", "\"none\": not found"),
-        ("COPY one src /x", "must be a directory"),
+        ("COPY one src /x", "cannot copy to non-directory: /x"),
+        ("COPY src /etc", "cannot copy to non-directory: /etc/deep"),
         ("COPY --chmod=9 one /x", "invalid chmod"),
         ("COPY --chown=nobody one /x", "unable to find user nobody"),
         ("COPY http://a.example/x /x", "can't be a URL"),

@@ -6,7 +6,7 @@ use std::os::unix::ffi::OsStrExt;
 
 use swarm_image::{Node, Tree};
 
-use super::{Content, Entry, LayerEntries, WHITEOUT_PREFIX};
+use super::{Content, Entry, LayerEntries, WHITEOUT_PREFIX, list};
 use crate::error::{BuildError, Result};
 
 impl LayerEntries {
@@ -43,6 +43,5 @@ impl LayerEntries {
 }
 
 fn children(dir: Option<&Node>) -> Result<BTreeMap<OsString, Node>> {
-    let Some(dir) = dir else { return Ok(BTreeMap::new()) };
-    Tree::children(dir).map_err(BuildError::io(format!("list {}", dir.path.display())))
+    dir.map_or(Ok(BTreeMap::new()), list)
 }

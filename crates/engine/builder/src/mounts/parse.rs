@@ -17,6 +17,8 @@ pub enum MountError {
     NoSecretId,
     #[error("mount requires a target")]
     NoTarget,
+    #[error("source in a cache mount is supported only together with from")]
+    CacheSource,
 }
 
 /// Type of a `RUN` mount.
@@ -29,8 +31,8 @@ pub enum MountType {
     Ssh,
 }
 
-/// Concurrency mode of a cache mount.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// Concurrency mode of a cache mount, from the weakest to the strictest.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Sharing {
     Shared,
     /// Concurrent builds use separate directories.
@@ -56,7 +58,7 @@ pub struct MountSpec {
     pub mode: Option<u32>,
     pub owner: (u32, u32),
     pub size: Option<u64>,
-    /// Environment variable that receives the secret instead of a file.
+    /// Environment variable that receives the secret, which is then a file only if it has a target.
     pub env: Option<String>,
 }
 
@@ -98,8 +100,9 @@ impl MountSpec {
         match (name, self.kind) {
             ("type", _) => {}
             ("target" | "dst" | "destination", _) => self.target = text,
-            ("source" | "src", Bind) => self.source = text,
-            ("from", Bind) => self.from = Some(text),
+            ("source" | "src", Bind | Cache) => self.source = text,
+            ("source" | "src", Secret) => self.id = Some(text),
+            ("from", Bind | Cache) => self.from = Some(text),
             ("rw" | "readwrite", Bind) => self.is_writable = parse_bool(name, value)?,
             ("ro" | "readonly", Bind) => self.is_writable = !parse_bool(name, value)?,
             ("ro" | "readonly", Cache) => self.is_read_only = parse_bool(name, value)?,
@@ -131,12 +134,15 @@ impl MountSpec {
                 self.id = self.target.rsplit('/').next().map(str::to_owned);
             }
             let id = self.id.as_ref().filter(|id| !id.is_empty()).ok_or(MountError::NoSecretId)?;
-            if self.target.is_empty() {
+            if self.target.is_empty() && self.env.is_none() {
                 self.target = format!("/run/secrets/{id}");
             }
         }
 
-        if self.target.is_empty() && self.kind != MountType::Ssh {
+        if self.kind == MountType::Cache && self.from.is_none() && self.source != "/" {
+            return Err(MountError::CacheSource);
+        }
+        if self.target.is_empty() && !matches!(self.kind, MountType::Secret | MountType::Ssh) {
             return Err(MountError::NoTarget);
         }
         Ok(self)
@@ -197,6 +203,8 @@ mod tests {
         assert!(bind.kind == MountType::Bind && bind.is_writable && bind.source == "a");
         let secret = MountSpec::parse("type=secret,id=key").unwrap();
         assert_eq!(secret.target, "/run/secrets/key");
+        let variable = MountSpec::parse("type=secret,src=key,env=KEY").unwrap();
+        assert_eq!((variable.id.as_deref(), variable.target.as_str()), (Some("key"), ""));
         assert_eq!(MountSpec::parse("type=tmpfs,target=/t,size=64m").unwrap().size, Some(64 << 20));
     }
 
@@ -204,7 +212,8 @@ mod tests {
     fn rejects_invalid_mount_options() {
         for (text, expected) in [
             ("type=volume,target=/x", "\"volume\""),
-            ("type=cache,target=/x,from=y", "'from'"),
+            ("type=tmpfs,target=/x,from=y", "'from'"),
+            ("type=cache,target=/x,source=/y", "only together with from"),
             ("type=cache", "requires a target"),
             ("type=secret", "requires an id"),
             ("type=cache,target=/x,sharing=all", "\"all\""),

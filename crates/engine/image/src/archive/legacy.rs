@@ -3,6 +3,8 @@
 //!
 //! `repositories` maps each tag to a directory. A directory holds one layer in `layer.tar`, and in
 //! `json` the image configuration after that layer and the name of the parent directory.
+//!
+//! In Docker: <https://github.com/moby/moby/blob/v28.5.2/image/tarexport/load.go>.
 
 use std::collections::{BTreeMap, HashMap};
 

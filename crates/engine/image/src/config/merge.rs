@@ -1,4 +1,6 @@
 //! Merges overrides with an image's defaults, following Docker's rules.
+//!
+//! In Docker: <https://github.com/moby/moby/blob/v28.5.2/daemon/commit.go>.
 
 use super::ImageConfig;
 use super::limits::MAX_VARIABLES;

@@ -1,4 +1,6 @@
 //! GELF 1.1, the protocol of Graylog, with the fields of Docker's driver.
+//!
+//! In Docker: <https://github.com/moby/moby/blob/v28.5.2/daemon/logger/gelf/gelf.go>.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

@@ -1,4 +1,6 @@
 //! The native protocol of systemd-journald, with the fields of Docker's driver.
+//!
+//! In Docker: <https://github.com/moby/moby/blob/v28.5.2/daemon/logger/journald/journald.go>.
 
 use std::collections::BTreeMap;
 use std::io;

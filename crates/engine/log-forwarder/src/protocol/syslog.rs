@@ -1,4 +1,6 @@
 //! Syslog messages in the formats of Docker's driver.
+//!
+//! In Docker: <https://github.com/moby/moby/blob/v28.5.2/daemon/logger/syslog/syslog.go>.
 
 use std::io::{self, Write};
 

@@ -39,7 +39,8 @@ impl Cgroup {
         Ok(cgroup)
     }
 
-    fn locate(cgroup: &str) -> Self {
+    /// Returns the cgroup at the path `cgroup`, without creating it.
+    pub fn locate(cgroup: &str) -> Self {
         Self(if is_unified() {
             Location::V2(Path::new(ROOT).join(cgroup.trim_start_matches('/')))
         } else {

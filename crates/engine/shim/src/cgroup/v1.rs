@@ -118,6 +118,7 @@ impl Hierarchies {
             Ok(()) => self.set(SWAP_LIMIT, swap)?,
             // The kernel rejects a memory limit above the current limit for memory plus swap. When
             // both are raised, they must therefore be written in the opposite order.
+            // https://github.com/torvalds/linux/blob/v6.12/mm/memcontrol-v1.c
             Err(error) if error.kind() == io::ErrorKind::InvalidInput && swap.is_some() => {
                 self.set(SWAP_LIMIT, swap)?;
                 self.set(MEMORY_LIMIT, limit)?;

@@ -3,6 +3,9 @@
 //!
 //! Two fields are extensions, which other readers ignore. `raw` holds the data in hexadecimal if it
 //! is not valid UTF-8, and `notice` marks a message from the engine.
+//!
+//! In Docker:
+//! <https://github.com/moby/moby/blob/v28.5.2/daemon/logger/jsonfilelog/jsonlog/jsonlog.go>.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

@@ -2,6 +2,8 @@
 //!
 //! They are hard links to the log's segments. Log shippers see Docker's names and rotation by
 //! rename, while the engine's readers see names that never change, and the data is stored once.
+//!
+//! In Docker: <https://github.com/moby/moby/blob/v28.5.2/daemon/logger/loggerutils/logfile.go>.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,5 +1,8 @@
 //! Default seccomp allowlist, following Docker's profile. Unlisted system calls fail with `EPERM`.
 //! The shim compiles and loads the filter (`shim::seccomp`).
+//!
+//! In Docker:
+//! <https://github.com/moby/moby/blob/v28.5.2/vendor/github.com/moby/profiles/seccomp/default_linux.go>.
 
 /// Condition on a system call argument.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -21,6 +21,7 @@ use nix::sys::signal::{SigSet, Signal, kill};
 use nix::sys::wait::{Id, WaitPidFlag, waitid, waitpid};
 use nix::unistd::{ForkResult, Gid, Pid, Uid, fchown};
 
+use super::oci::{self, Driver};
 use super::pipe::{pipe, read_available, set_nonblocking};
 use super::process::{
     Confinement, change_directory, environment, execute, find_executable, reset_signals,
@@ -46,6 +47,8 @@ pub struct SpawnedExec {
     pub streams: ParentStdio,
     /// Whether `pid` is the [`reaper`] of the command.
     pub is_reaper: bool,
+    /// The command, if `pid` only represents it on the host.
+    pub sandboxed: Option<oci::exec::SandboxProcess>,
 }
 
 /// Descriptor of the status pipe in the child process.
@@ -70,6 +73,7 @@ pub struct ExecTarget<'a> {
     pub init_pid: Pid,
     /// Socket used to register seccomp listeners.
     pub notifier_socket: &'a OwnedFd,
+    pub runtime: Option<&'a Driver>,
 }
 
 /// The rights that a process gets in the container.
@@ -100,6 +104,10 @@ pub fn spawn(
 ) -> Result<SpawnedExec, Failure> {
     let is_reaper =
         matches!(kind, ExecKind::Command(_)) && uses_reaper(&read_plan::<Plan>(target.dir)?);
+    let spawned = |pid, status_pipe, streams| {
+        let sandboxed = target.runtime.and_then(Driver::last_sandbox_process);
+        SpawnedExec { pid, status_pipe, streams, is_reaper, sandboxed }
+    };
 
     let terminal_size = options.and_then(|options| options.terminal);
     if terminal_size.is_some() {
@@ -109,14 +117,14 @@ pub fn spawn(
             let _ = kill(pid, Signal::SIGKILL);
             return Err(failure("failed to receive the exec terminal"));
         };
-        return Ok(SpawnedExec { pid, status_pipe, streams: parent_stdio, is_reaper });
+        return Ok(spawned(pid, status_pipe, parent_stdio));
     }
 
     let with_input = options.is_some_and(|options| options.stdin);
     let separate_stderr = options.is_some();
     let (child_stdio, parent_stdio) = pipes(with_input, separate_stderr)?;
     let (pid, status_pipe) = start(target, kind, child_stdio, terminal_size)?;
-    Ok(SpawnedExec { pid, status_pipe, streams: parent_stdio, is_reaper })
+    Ok(spawned(pid, status_pipe, parent_stdio))
 }
 
 /// Starts the command and returns its PID and status pipe.
@@ -126,6 +134,10 @@ fn start(
     child_stdio: ChildStdio,
     terminal_size: Option<TerminalSize>,
 ) -> Result<(Pid, OwnedFd), Failure> {
+    if let Some(runtime) = target.runtime {
+        return runtime.exec(target.dir, kind, child_stdio, terminal_size);
+    }
+
     let (status, status_write) = pipe()?;
     let (pid_read, pid_write) = pipe()?;
 
@@ -182,6 +194,10 @@ fn start(
 /// files are untrusted, so a child process reads them from within the container's cgroup and
 /// namespaces.
 pub fn resolve_user(target: &ExecTarget<'_>, name: &str) -> Result<(), Failure> {
+    if target.runtime.is_some() {
+        return oci::exec::check_user(name);
+    }
+
     let (status, status_write) = pipe()?;
 
     // SAFETY: this process is single-threaded, so the child can safely allocate.
@@ -216,7 +232,7 @@ pub fn resolve_user(target: &ExecTarget<'_>, name: &str) -> Result<(), Failure> 
 
 /// Returns whether commands run under a reaper. A custom seccomp profile may deny its system calls.
 fn uses_reaper(plan: &Plan) -> bool {
-    !matches!(plan.seccomp, SeccompFilter::Custom(_))
+    plan.runtime.is_none() && !matches!(plan.seccomp, SeccompFilter::Custom(_))
 }
 
 /// Returns whether `pid` is a child of this process. A container process with ptrace permission could
@@ -227,7 +243,7 @@ pub(super) fn is_child(pid: Pid) -> bool {
 }
 
 /// Reads the failure from the status pipe, falling back to a generic error.
-fn reported_failure(status: OwnedFd) -> Failure {
+pub(super) fn reported_failure(status: OwnedFd) -> Failure {
     serde_json::from_str(&read_available(status))
         .unwrap_or_else(|_| failure("failed to start command"))
 }

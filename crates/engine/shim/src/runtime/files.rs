@@ -156,6 +156,7 @@ fn enter_bare_root() -> Option<OwnedFd> {
 
     // The kernel refuses to copy the mount alone if its submounts are locked. The export then reads
     // the ordinary root, and lacks the files that volumes hide.
+    // https://github.com/torvalds/linux/blob/v6.12/fs/namespace.c
     let has_entered = root.as_ref().is_some_and(|root| fchdir(root).is_ok());
     if !has_entered {
         let _ = std::env::set_current_dir("/");

@@ -35,6 +35,18 @@ pub fn run(dir: &Path, run_dir: &Path, action: &str) -> i32 {
     exit_code(try_run(dir, run_dir, action))
 }
 
+/// Like [`run`], for a running container whose root filesystem is mounted at `root`. The helper
+/// runs in the container's cgroup.
+pub fn run_on_mounted_root(dir: &Path, root: &Path, action: &FileAction) -> i32 {
+    exit_code(try_run_on_mounted_root(dir, root, action))
+}
+
+fn try_run_on_mounted_root(dir: &Path, root: &Path, action: &FileAction) -> Result<i32, Failure> {
+    let cgroup = read_plan::<Plan>(dir)?.cgroup;
+    let plan = Plan { cgroup, ..helper_plan(dir)? };
+    spawn_and_wait(&plan, &Cgroup::locate(&plan.cgroup), root, action)
+}
+
 fn try_run(dir: &Path, run_dir: &Path, action: &str) -> Result<i32, Failure> {
     let action = serde_json::from_str(action).context("failed to parse request")?;
     let plan = helper_plan(dir)?;
@@ -105,20 +117,27 @@ fn supervise(plan: &Plan, run_dir: &Path, action: &FileAction) -> Result<i32, Fa
         populate_volumes(plan, &image, userns)?;
     }
 
-    let status = spawn_and_wait(plan, &root_path, action);
+    let code = Cgroup::create(plan)
+        .context("failed to apply cgroup limits")
+        .map_err(Failure::from)
+        .and_then(|cgroup| spawn_and_wait(plan, &cgroup, &root_path, action));
     // On failure, removal is retried by the next helper or when the container is deleted.
     let _ = cgroup::remove(&plan.cgroup);
-    match status? {
+    code
+}
+
+fn spawn_and_wait(
+    plan: &Plan,
+    cgroup: &Cgroup,
+    root: &Path,
+    action: &FileAction,
+) -> Result<i32, Failure> {
+    let child =
+        launch::spawn(plan, cgroup, |parent| exit_code(run_helper(plan, root, action, &parent)))?;
+    match waitpid(child.pid, None).context("failed to wait for file helper")? {
         WaitStatus::Exited(_, code) => Ok(code),
         other => Err(failure(format!("the file helper was terminated: {other:?}"))),
     }
-}
-
-fn spawn_and_wait(plan: &Plan, root: &Path, action: &FileAction) -> Result<WaitStatus, Failure> {
-    let cgroup = Cgroup::create(plan).context("failed to apply cgroup limits")?;
-    let child =
-        launch::spawn(plan, &cgroup, |parent| exit_code(run_helper(plan, root, action, &parent)))?;
-    Ok(waitpid(child.pid, None).context("failed to wait for file helper")?)
 }
 
 /// Sets up the container's namespaces and mounts, then performs the action. Runs in the child

@@ -21,6 +21,7 @@ use nix::unistd::Pid;
 use rustix::process::{WaitOptions, wait};
 
 use super::exec::ExecKind;
+use super::oci::Driver;
 use super::pipe::{read_some, set_nonblocking};
 use super::status::SIGNAL_EXIT_OFFSET;
 use super::streams::Streams;
@@ -66,12 +67,29 @@ pub struct Container {
     /// `None` once the container has started.
     pub start_pipes: Option<StartPipes>,
     pub started_at: Option<u64>,
+    /// The external runtime, if the container has one.
+    pub runtime: Option<Driver>,
 }
 
 /// The shim's ends of [`super::setup::ControlPipes`].
 pub struct StartPipes {
     pub start: OwnedFd,
     pub status: OwnedFd,
+}
+
+impl StartPipes {
+    fn start(self) -> Result<(), Failure> {
+        nix::unistd::write(self.start, &[0]).context("failed to notify container process")?;
+
+        let mut text = String::new();
+        // The pipe closes on a successful exec or when the process exits.
+        let _ = File::from(self.status).read_to_string(&mut text);
+        if text.is_empty() {
+            return Ok(());
+        }
+        let failure = serde_json::from_str(&text);
+        Err(failure.unwrap_or_else(|_| super::failure(text)))
+    }
 }
 
 struct Output {
@@ -376,11 +394,8 @@ impl Server {
                 self.clients[index].send_result(result);
             }
             Request::Kill { signal } => {
-                // SAFETY: `kill` takes no pointers. The nix wrapper does not support real-time
-                // signals.
-                let result = unsafe { libc::kill(self.container.init_pid.as_raw(), signal) };
-                let result = nix::errno::Errno::result(result).map(drop);
-                self.clients[index].send_result(result.map_err(super::failure));
+                let result = self.signal(signal);
+                self.clients[index].send_result(result);
             }
             Request::Lease { within } => {
                 self.lease_deadline = Some(Instant::now() + Duration::from_millis(within));
@@ -436,20 +451,31 @@ impl Server {
         }
     }
 
+    /// Sends a signal to the main process. `SIGKILL` bypasses an external runtime, which may hang.
+    fn signal(&self, signal: i32) -> Result<(), Failure> {
+        if let Some(runtime) = &self.container.runtime
+            && signal != libc::SIGKILL
+        {
+            return runtime.kill(signal, None);
+        }
+
+        // SAFETY: `kill` takes no pointers. The nix wrapper does not support real-time signals.
+        let result = unsafe { libc::kill(self.container.init_pid.as_raw(), signal) };
+        nix::errno::Errno::result(result).map(drop).map_err(super::failure)
+    }
+
     /// Unblocks the main process and waits for its `execve` to succeed or fail.
     fn start(&mut self) -> Result<(), Failure> {
-        let Some(StartPipes { start, status }) = self.container.start_pipes.take() else {
+        let Some(pipes) = self.container.start_pipes.take() else {
             return Err(super::failure("container has already been started"));
         };
 
-        nix::unistd::write(start, &[0]).context("failed to notify container process")?;
-
-        let mut text = String::new();
-        // The pipe closes on a successful exec or when the process exits.
-        let _ = File::from(status).read_to_string(&mut text);
-        if !text.is_empty() {
-            let failure = serde_json::from_str(&text);
-            return Err(failure.unwrap_or_else(|_| super::failure(text)));
+        match &self.container.runtime {
+            None => pipes.start()?,
+            Some(runtime) => runtime.start(&self.container.dir).inspect_err(|_| {
+                // The built-in runtime's process exits after a failed start. This one may not.
+                let _ = kill(self.container.init_pid, Signal::SIGKILL);
+            })?,
         }
 
         let time = now_nanos();
@@ -506,6 +532,10 @@ impl Server {
         status.error = self.lease_expired.then(|| LEASE_EXPIRED.to_owned());
         status.oom_kills = crate::cgroup::oom_kills(&self.container.cgroup);
         status.oom_killed = status.oom_kills > 0;
+
+        if let Some(runtime) = &self.container.runtime {
+            runtime.delete();
+        }
 
         // If the cgroup is still busy, it is removed later with the container.
         let _ = crate::cgroup::remove(&self.container.cgroup);

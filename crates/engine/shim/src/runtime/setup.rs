@@ -3,7 +3,7 @@
 //! [first process](first_process). When this child exits, the first process is reparented to the
 //! shim.
 
-mod config;
+pub mod config;
 mod copy_up;
 mod first_process;
 pub mod launch;
@@ -18,6 +18,7 @@ use std::fs;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
+use nix::mount::MsFlags;
 use nix::sys::signal::{SigSet, SigmaskHow, sigprocmask};
 use nix::unistd::{Gid, Uid};
 use pathrs::Root;
@@ -26,14 +27,15 @@ use self::config::OciConfig;
 use self::copy_up::CopyError;
 use self::first_process::FirstProcess;
 use self::mounts::Sources;
+use super::oci::{BUNDLE_DIR, Driver, bundle};
 use super::pipe::read_available;
-use super::process::{Confinement, set_oom_score};
+use super::process::{Confinement, environment, set_oom_score};
 use super::stdio::ChildStdio;
 use super::user_namespace::{UserNamespace, check_user, userns_failure};
 use super::{failure, read_plan, seccomp, user};
 use crate::cgroup::running::Cgroup;
 use crate::error::Context;
-use crate::open_tree::{HostRoot, SharedMounts};
+use crate::open_tree::{self, HostRoot, SharedMounts};
 use crate::plan::{Plan, PlanMount, SetupReport};
 use crate::spec::NetworkMode;
 use crate::wire::Failure;
@@ -61,9 +63,10 @@ pub fn create_container(
     pipes: ControlPipes,
     notifier: &OwnedFd,
     host: (&SharedMounts, HostRoot),
+    runtime: Option<&Driver>,
 ) -> SetupReport {
     let status_read = pipes.status_read.try_clone();
-    match try_create(dir, run_dir, stdio, pipes, notifier, host) {
+    match try_create(dir, run_dir, stdio, pipes, notifier, host, runtime) {
         Ok(pid) => SetupReport::Created { pid },
         Err(err) => {
             // If the first process failed, this process only saw it exit, so prefer its report.
@@ -89,12 +92,16 @@ fn try_create(
     pipes: ControlPipes,
     notifier: &OwnedFd,
     (shared, host): (&SharedMounts, HostRoot),
+    runtime: Option<&Driver>,
 ) -> Result<i32, Failure> {
     sigprocmask(SigmaskHow::SIG_SETMASK, Some(&SigSet::empty()), None)
         .context("failed to unblock signals")?;
 
     let mut plan: Plan = read_plan(dir)?;
     fs::write(CGROUP_FILE, &plan.cgroup).context("failed to write cgroup file")?;
+    if let Some(runtime) = &plan.runtime {
+        runtime.check(&plan).map_err(failure)?;
+    }
     let filter = seccomp::compiled_filter(&plan, &plan.capabilities)?;
 
     let userns = UserNamespace::open(&plan)?;
@@ -130,9 +137,16 @@ fn try_create(
     sysctl::check_sysctls(&plan.sysctls).map_err(failure)?;
     sysctl::check_isolation(&plan).map_err(failure)?;
     namespaces::check_domain_name(&plan).map_err(failure)?;
-    let config = OciConfig::new(&plan, &user, run_dir, &root_path)?;
     set_oom_score(plan.oom_score_adj)?;
 
+    let sources = Sources { secrets, userns: userns.as_ref(), shared };
+    if let Some(runtime) = runtime {
+        let env = environment(&plan, &secret_env.0, &user, plan.terminal.is_some());
+        write_bundle(&mut plan, &user, &env, run_dir, &root_path, sources)?;
+        return Ok(runtime.create(&plan, run_dir, stdio)?.as_raw());
+    }
+
+    let config = OciConfig::new(&plan, &user, run_dir, &root_path)?;
     let first = FirstProcess {
         plan: &plan,
         config: &config,
@@ -149,8 +163,37 @@ fn try_create(
         status_pipe: pipes.status_write.as_raw_fd(),
         start_pipe: pipes.start_read.into(),
     };
-    let sources = Sources { secrets, userns: userns.as_ref(), shared };
     fork_first_process(&first, &cgroup, stdio, sources)
+}
+
+/// Writes the bundle for an external runtime, and mounts the sources that it refers to.
+fn write_bundle(
+    plan: &mut Plan,
+    user: &user::User,
+    env: &[String],
+    run_dir: &Path,
+    root: &Path,
+    sources: Sources<'_>,
+) -> Result<(), Failure> {
+    // The runtime is another process, so `/proc/self` would not lead it to the descriptor.
+    if let NetworkMode::Namespace(path) = &mut plan.network
+        && let Ok(descriptor) = path.strip_prefix("/proc/self")
+    {
+        *path = Path::new("/proc").join(std::process::id().to_string()).join(descriptor);
+    }
+
+    let dir = run_dir.join(BUNDLE_DIR);
+    secrets::mount_tmpfs(&dir)?;
+    // A recursive bind mount of the host's `/run` must not let the container change its bundle.
+    fs::File::open(&dir)
+        .and_then(|bundle| open_tree::set_flags(&bundle, MsFlags::MS_UNBINDABLE))
+        .context("failed to set bundle mount propagation")?;
+    let staged = mounts::stage_all(plan, &dir, sources)?;
+
+    let config = bundle::config(plan, user, env, root, &staged)?;
+    fs::write(dir.join("config.json"), config.to_string())
+        .context("failed to write OCI configuration")?;
+    Ok(())
 }
 
 /// Opens the network namespace file through the host root, because it may have been mounted after

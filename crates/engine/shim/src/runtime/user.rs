@@ -1,5 +1,7 @@
 //! Resolves user and group names or IDs against a container's `/etc/passwd` and `/etc/group`,
 //! following Docker's rules.
+//!
+//! In Docker: <https://github.com/moby/moby/blob/v28.5.2/vendor/github.com/moby/sys/user/user.go>.
 
 use std::fs::File;
 use std::io::Read;

@@ -10,7 +10,7 @@ use std::path::Path;
 
 use prost::Message;
 use redb::backends::InMemoryBackend;
-use redb::{ReadOnlyTable, ReadableDatabase, ReadableTable, Table, TableDefinition};
+use redb::{Durability, ReadOnlyTable, ReadableDatabase, ReadableTable, Table, TableDefinition};
 use swarm_api::id::random_id;
 use swarm_api::time::UnixTime;
 use swarm_controller::clock::Clock;
@@ -41,6 +41,12 @@ const MAX_RESEAL_BYTES: usize = 4 << 20;
 /// Space for the keys of a record in both tables and for the header of its page, in bytes.
 const RECORD_OVERHEAD: usize = 128;
 const PAGE_BYTES: usize = 4096;
+/// Length of the periods in which usage is written to the disk once, in nanoseconds. A commit writes
+/// about 40 kB, and an idle cluster adds a frame every ten seconds.
+const SYNC_PERIOD_NANOS: i64 = 300 * 1_000_000_000;
+/// Sequence numbers that are skipped when a file is opened. Other managers may have seen those of the
+/// frames that a crash has lost, and would not fetch new records with the same numbers.
+const SKIPPED_SEQUENCES: u64 = 1 << 20;
 
 #[derive(Clone, PartialEq, Message)]
 struct Metadata {
@@ -78,6 +84,8 @@ pub(super) struct Database {
     redb: redb::Database,
     /// The stored metadata, plus the replication progress that has not been written yet.
     metadata: Metadata,
+    /// The period of [`SYNC_PERIOD_NANOS`] in which the last commit was written to the disk.
+    synced_period: Option<i64>,
     clock: Clock,
     cipher: Cipher,
 }
@@ -107,8 +115,10 @@ impl Database {
         let mut table = transaction.open_table(METADATA)?;
         let stored = table.get(())?.map(|data| Metadata::decode(data.value())).transpose();
         let stored = stored.map_err(|error| HistoryError::Damaged(error.to_string()))?;
-        let mut metadata =
-            stored.unwrap_or_else(|| Metadata { store_id: random_id(), ..Metadata::default() });
+        let mut metadata = match stored {
+            Some(stored) => Metadata { sequence: stored.sequence + SKIPPED_SEQUENCES, ..stored },
+            None => Metadata { store_id: random_id(), ..Metadata::default() },
+        };
 
         let empty = StreamState { started_at: clock.now().as_nanos(), ..StreamState::default() };
         for stream in Stream::ALL {
@@ -118,7 +128,7 @@ impl Database {
         table.insert((), metadata.encode_to_vec().as_slice())?;
         drop(table);
         transaction.commit()?;
-        Ok(Self { redb, metadata, clock, cipher })
+        Ok(Self { redb, metadata, synced_period: None, clock, cipher })
     }
 
     pub(super) fn reader(&self) -> Result<Reader<'_>, HistoryError> {
@@ -138,7 +148,7 @@ impl Database {
         &mut self,
         change: impl FnOnce(&mut Writer<'_>) -> Result<(), HistoryError>,
     ) -> Result<u64, HistoryError> {
-        let transaction = self.redb.begin_write()?;
+        let mut transaction = self.redb.begin_write()?;
 
         // The writer changes a copy of the metadata, which is discarded if the transaction fails.
         let mut writer = Writer {
@@ -149,6 +159,7 @@ impl Database {
             now: self.clock.now(),
             retention_time: self.clock.retention_time(),
             has_changed: false,
+            needs_sync: false,
         };
 
         change(&mut writer)?;
@@ -156,12 +167,20 @@ impl Database {
             writer.apply_limits(stream)?;
         }
 
+        let period = Some(writer.now.as_nanos() / SYNC_PERIOD_NANOS);
+        let needs_sync = writer.needs_sync || period != self.synced_period;
+
         // A cursor alone is not worth an fsync, so it is stored with the next record. After a
         // crash, the old cursor only fetches duplicates, which are ignored.
         let (metadata, has_changed) = writer.finish();
         if has_changed {
+            if !needs_sync {
+                // The commit stays in memory until a later one is written, or the file is closed.
+                transaction.set_durability(Durability::None).map_err(redb::Error::from)?;
+            }
             transaction.open_table(METADATA)?.insert((), metadata.encode_to_vec().as_slice())?;
             transaction.commit()?;
+            self.synced_period = period;
         } else {
             transaction.abort()?;
         }
@@ -281,6 +300,8 @@ impl Reader<'_> {
         // them.
         let mut complete_since = BTreeMap::new();
         if bytes < MAX_FETCH_BYTES {
+            // The last numbers may have been skipped.
+            sequence = *last;
             for stream in Stream::ALL {
                 complete_since.insert(stream.number(), self.complete_since(stream).as_nanos());
             }
@@ -303,6 +324,8 @@ pub struct Writer<'a> {
     retention_time: UnixTime,
     /// Whether a record was added or removed.
     has_changed: bool,
+    /// Whether an event or a failure was added, which a crash must not lose.
+    needs_sync: bool,
 }
 
 impl Writer<'_> {
@@ -339,6 +362,7 @@ impl Writer<'_> {
         self.journal.insert(self.metadata.sequence, (key, data.as_slice()))?;
         self.state(stream).bytes += disk_bytes(&data);
         self.has_changed = true;
+        self.needs_sync |= matches!(stream, Stream::Events | Stream::Failures);
         Ok(())
     }
 

@@ -143,6 +143,32 @@ async fn usage_is_kept_for_seven_days_even_if_managers_stop_within_the_hour() {
 }
 
 #[tokio::test]
+async fn usage_reaches_the_disk_with_the_next_failure_or_after_five_minutes() {
+    let fixture = Fixture::new(START);
+    let add_frame = async |id: u64| {
+        let now = *fixture.now.lock();
+        let write =
+            fixture.store.write(move |writer| writer.insert(Stream::TenSeconds, now, id, &[0]));
+        assert!(write.await.unwrap());
+    };
+    // The header of the file changes with every commit that is written.
+    let header = || fs::read(fixture.path()).unwrap()[..512].to_vec();
+
+    add_frame(1).await;
+    let before = header();
+    add_frame(2).await;
+    assert_eq!(header(), before);
+
+    fixture.fail("a", START, 1).await;
+    let after_failure = header();
+    assert_ne!(after_failure, before);
+
+    *fixture.now.lock() = START + SECOND * 300;
+    add_frame(3).await;
+    assert_ne!(header(), after_failure);
+}
+
+#[tokio::test]
 async fn disk_limit_drops_the_oldest_records_and_says_so() {
     let fixture = Fixture::new(START);
     fixture.fail("kept", START, 1).await;

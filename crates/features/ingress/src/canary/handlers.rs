@@ -20,7 +20,7 @@ pub async fn get(
     Ok(GetCanaryResponse { status: statuses.get(&view, service) })
 }
 
-/// Requests the promotion, which the reconciler then performs.
+/// Requests the promotion, which the orchestrator then performs.
 pub async fn promote(
     context: &ControlContext,
     request: PromoteServiceRequest,

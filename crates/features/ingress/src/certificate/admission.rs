@@ -30,6 +30,17 @@ enum RouteError {
 pub(crate) fn check_writes(tx: &Transaction, now: UnixTime) -> Result<(), ApiError> {
     let mut checker = Checker { view: tx.view(), now, loaded: BTreeMap::new() };
 
+    for (before, after) in tx.changes::<swarm_api::Cluster>() {
+        if let Some((host, source)) = after.and_then(|cluster| cluster.ui_site())
+            && before.and_then(|cluster| cluster.ui_site()) != Some((host, source))
+        {
+            let route =
+                HttpRoute { host: host.into(), certificate: source.cloned(), ..Default::default() };
+            let result = checker.check_route(&route);
+            result.map_err(|reason| ApiError::Invalid(format!("web UI at {host}: {reason}")))?;
+        }
+    }
+
     for (before, after) in tx.changes::<Service>() {
         let Some(service) = after else { continue };
         let old_routes = before.map_or(&[][..], effective_routes);

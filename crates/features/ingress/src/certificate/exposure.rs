@@ -46,8 +46,14 @@ impl<'a> Entitlements<'a> {
     }
 
     fn is_entitled(&self, node_id: &str, host: &str, issued: &IssuedCertificate) -> bool {
-        let excluded = self.nodes.get(node_id).map(|(_, excluded)| excluded);
-        excluded.is_some_and(|excluded| !excluded.withholds_key(host, &issued.names))
+        let Some((node, excluded)) = self.nodes.get(node_id) else { return false };
+
+        // With the key of the web UI, a worker could collect the passwords of admins.
+        let ui_site = self.view.cluster().and_then(|cluster| cluster.ui_site());
+        if ui_site.is_some_and(|(ui_host, _)| ui_host == host) {
+            return is_manager(node);
+        }
+        !excluded.withholds_key(host, &issued.names)
     }
 
     /// Adds the nodes that are about to receive the key of `issued` to its holders.

@@ -27,6 +27,9 @@ pub(super) fn requested(view: &View) -> BTreeMap<&str, Option<&RouteCertificate>
         let selected = hosts.entry(route.host.as_str()).or_default();
         *selected = selected.or(explicit);
     }
+
+    // This replaces the setting of any route, so that an operator cannot supply the web UI's key.
+    hosts.extend(view.cluster().and_then(Cluster::ui_site));
     hosts
 }
 

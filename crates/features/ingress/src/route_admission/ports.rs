@@ -9,14 +9,18 @@ use swarm_raft_store::{Transaction, View};
 
 use super::Locate;
 
-const REMEDY: &str = "'swarmctl update --http-port N --https-port N'";
+const REMEDY: &str = "'swarmctl cluster update --http-port N --https-port N'";
 
 /// Rejects the conflicts that the transaction introduces. The proxy uses its ports only while a
 /// route exists.
 pub fn check(tx: &Transaction, settings_changed: bool, locate: Locate<'_>) -> Result<(), ApiError> {
     let view = tx.view();
-    let Some(routed) = view.all::<Service>().find(|service| service.is_routed()) else {
-        return Ok(());
+    let purpose = match view.all::<Service>().find(|service| service.is_routed()) {
+        Some(routed) => format!("routes of service {}", routed.name()),
+        None if view.cluster().is_some_and(Cluster::ui_needs_proxy) => {
+            "certificate of the web UI".to_owned()
+        }
+        None => return Ok(()),
     };
     let settings = view.cluster().map(Cluster::http_settings).unwrap_or_default();
 
@@ -33,9 +37,8 @@ pub fn check(tx: &Transaction, settings_changed: bool, locate: Locate<'_>) -> Re
         if let Some(port) = http_port::find_conflict(view, &settings, service) {
             let message = format!(
                 "port {port} of service {} conflicts with the HTTP ingress, which uses it for the \
-                 routes of service {}: publish another port, or move the ingress with {REMEDY}",
-                service.name(),
-                routed.name()
+                 {purpose}: publish another port, or move the ingress with {REMEDY}",
+                service.name()
             );
             return Err(ApiError::Conflict(message).at(&locate(&service.id)));
         }

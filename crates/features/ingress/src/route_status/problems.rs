@@ -37,10 +37,11 @@ impl Check<View> for Routes {
         }
 
         if !has_proxy_node(view) && view.all::<Service>().any(Service::is_proxied) {
-            let remedy = "label a node, or change 'swarmctl update --http-constraint'";
+            let remedy = "label a node, or change 'swarmctl cluster update --http-constraint'";
             report.add(&NO_HTTP_PROXY, Object::only("HTTP ingress"), NO_PROXY, remedy);
         } else if let Some(cause) = unserved_domains(view).into_iter().next() {
-            let remedy = "label a node, or change 'swarmctl update --http-domain-constraint'";
+            let remedy =
+                "label a node, or change 'swarmctl cluster update --http-domain-constraint'";
             report.add(&NO_HTTP_PROXY, Object::only("HTTP ingress"), cause, remedy);
         }
     }
@@ -67,6 +68,10 @@ fn check_route(service: &Service, status: &RouteStatus, report: &mut Report) {
             let remedy = format!("correct the {source} of service {name}");
             report.add(&ROUTE_DISABLED, object, cause, remedy);
         }
-        RouteState::Ready | RouteState::Sleeping | RouteState::Maintenance => {}
+        // A closed port is reported as a problem of the service.
+        RouteState::Ready
+        | RouteState::Sleeping
+        | RouteState::Maintenance
+        | RouteState::PortClosed => {}
     }
 }

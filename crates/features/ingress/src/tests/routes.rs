@@ -83,7 +83,7 @@ async fn deployment_moves_route_and_conflict_names_both_services() {
 }
 
 #[tokio::test]
-async fn only_the_first_route_replaces_tasks() {
+async fn routes_replace_no_task() {
     let context = test_context().await;
     deploy(&context, shop("secret", "config")).await.unwrap();
     let mut versions = vec![stored::<Service>(&context, "shop_web").spec_version];
@@ -91,7 +91,7 @@ async fn only_the_first_route_replaces_tasks() {
         edit_web(&context, |spec| spec.routes = routed("web", routes).routes).await;
         versions.push(stored::<Service>(&context, "shop_web").spec_version);
     }
-    assert!(versions[0] < versions[1] && versions[1] == versions[3], "{versions:?}");
+    assert!(versions.iter().all(|version| *version == versions[0]), "{versions:?}");
 }
 
 #[tokio::test]
@@ -397,4 +397,26 @@ async fn constraint_of_a_domain_cannot_depend_on_the_claims_of_workers() {
     let request = UpdateClusterRequest { spec: Some(spec), ..Default::default() };
     let error = cluster::update(&context, request).await.unwrap_err();
     assert!(error.to_string().contains("each worker reports that attribute"), "{error}");
+}
+
+#[tokio::test]
+async fn restricted_stack_cannot_route_the_host_of_the_web_ui() {
+    let (root, operator) = root_and_operator(&["shop"]).await;
+    let enable_ui = async |host: &str| {
+        let settings = RemoteAccess { ui_port: 8443, ui_host: host.into(), ..Default::default() };
+        let spec = root.store.view().cluster().unwrap().spec.clone().unwrap();
+        let spec = Some(ClusterSpec { remote_access: Some(settings), ..spec });
+        let request = UpdateClusterRequest { spec, ..Default::default() };
+        cluster::update(&root, request).await.map(drop).map_err(|error| error.to_string())
+    };
+
+    assert_eq!(create(&operator, routed("shop_web", &["shop.test"])).await, "");
+    assert_contains(&enable_ui("shop.test").await.unwrap_err(), "hostname of the web UI");
+
+    enable_ui("ui.ops.test").await.unwrap();
+    for route in ["ui.ops.test/login", "*.ops.test"] {
+        let error = create(&operator, routed("shop_evil", &[route])).await;
+        assert_contains(&error, "hostname of the web UI");
+    }
+    assert_eq!(create(&root, routed("docs", &["ui.ops.test"])).await, "");
 }

@@ -102,7 +102,7 @@ impl Attempt<'_> {
     }
 
     async fn start_here(&self) -> StepResult {
-        // Since then, the services may have been updated or removed here, which must not be reverted.
+        // Since then, the services may have been updated or removed here, which must not be undone.
         if self.migration.has_served {
             return Ok(());
         }

@@ -86,7 +86,7 @@ impl Attempt<'_> {
         self.wait_for_stopped_writers()
     }
 
-    /// Records the updates since the move, so that a canceled undo does not revert them. Waits until
+    /// Records the updates since the move, so that a canceled undo does not undo them. Waits until
     /// the controller has stored that.
     fn save_current_specs(&mut self) -> StepResult {
         let view = self.context.store.view();

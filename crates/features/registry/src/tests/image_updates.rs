@@ -89,7 +89,7 @@ async fn check(context: &ControlContext, tags: &[(&str, char)]) -> String {
     current_image(context)
 }
 
-/// Rolls the service back and marks the rollback as completed, as the reconciler would.
+/// Rolls the service back and marks the rollback as completed, as the orchestrator would.
 async fn roll_back_service(context: &ControlContext) {
     let web = stored::<Service>(context, "shop_web");
     let request = UpdateServiceRequest { rollback: true, ..update_request(&web, spec("shop_web")) };

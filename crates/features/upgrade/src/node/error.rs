@@ -41,6 +41,9 @@ pub enum NodeError {
     /// The scripts of a package would start a second daemon.
     #[error("the host runs systemd, but the daemon is not swarmd.service: upgrade it manually")]
     NotTheService,
+    /// The unlock key cannot be passed to the next daemon in memory.
+    #[error("autolock needs {} to be on a tmpfs: change --run-dir, or upgrade the node manually", .0.display())]
+    RunDirOnDisk(PathBuf),
     /// Another attempt has not finished.
     #[error("another installation is in progress")]
     Busy,

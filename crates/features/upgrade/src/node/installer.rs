@@ -29,9 +29,9 @@ const SAVE_RETRY_DELAY: Duration = Duration::from_secs(5);
 /// Number of starts of the installer in which it tries the new package.
 const MAX_STARTS: u32 = 2;
 /// With doubling delays, the attempts span four minutes, in which a lock of dpkg may be released.
-const REVERT_ATTEMPTS: u32 = 8;
+const ROLLBACK_ATTEMPTS: u32 = 8;
 /// Time for which the previous daemon must keep running, and the first delay between attempts.
-const REVERT_DELAY: Duration = Duration::from_secs(1);
+const ROLLBACK_DELAY: Duration = Duration::from_secs(1);
 
 /// The effects of the installer on its host. Packages are identified by their paths.
 trait Host {
@@ -75,7 +75,7 @@ pub fn run_installer(dir: &Path, process: Option<(i32, Vec<OsString>)>) -> Resul
 
 fn run_job(store: &Store, mut job: InstallJob, host: &mut impl Host) {
     job.starts += 1;
-    let outcome = install_or_revert(store, &mut job, host);
+    let outcome = install_or_roll_back(store, &mut job, host);
 
     // This has no limit, because the alternative is worse: an installer that exits is started
     // again, and would restart the daemon each time while the admin tries to free disk space.
@@ -86,8 +86,8 @@ fn run_job(store: &Store, mut job: InstallJob, host: &mut impl Host) {
 }
 
 /// Returns the final phase of the job.
-fn install_or_revert(store: &Store, job: &mut InstallJob, host: &mut impl Host) -> InstallPhase {
-    if job.phase() != InstallPhase::Reverting {
+fn install_or_roll_back(store: &Store, job: &mut InstallJob, host: &mut impl Host) -> InstallPhase {
+    if job.phase() != InstallPhase::RollingBack {
         let prepared = prepare(store, job, host);
         let is_unchanged = prepared.is_err() && job.starts == 1;
 
@@ -97,18 +97,18 @@ fn install_or_revert(store: &Store, job: &mut InstallJob, host: &mut impl Host) 
         };
         job.error = error.to_string();
         if is_unchanged {
-            return InstallPhase::Reverted;
+            return InstallPhase::RolledBack;
         }
     }
 
     tracing::warn!(reason = job.error, "reinstalling the previous release");
     // A full disk must not prevent the attempt.
-    let _ = enter(store, job, InstallPhase::Reverting);
-    let Err(error) = revert(job, host) else { return InstallPhase::Reverted };
+    let _ = enter(store, job, InstallPhase::RollingBack);
+    let Err(error) = roll_back(job, host) else { return InstallPhase::RolledBack };
 
     tracing::error!(%error, "failed to reinstall the previous release");
     job.error = format!("{}, and the previous release failed too: {error}", job.error);
-    InstallPhase::RevertFailed
+    InstallPhase::RollbackFailed
 }
 
 fn enter(store: &Store, job: &mut InstallJob, phase: InstallPhase) -> Result<(), NodeError> {
@@ -170,18 +170,18 @@ fn wait_for_verdict(
     Err(NodeError::Unconfirmed(VERDICT_TIMEOUT.as_secs()))
 }
 
-fn revert(job: &InstallJob, host: &mut impl Host) -> Result<(), NodeError> {
-    for attempt in 1..REVERT_ATTEMPTS {
-        let Err(error) = try_revert(job, host) else { return Ok(()) };
+fn roll_back(job: &InstallJob, host: &mut impl Host) -> Result<(), NodeError> {
+    for attempt in 1..ROLLBACK_ATTEMPTS {
+        let Err(error) = try_roll_back(job, host) else { return Ok(()) };
         tracing::warn!(%error, attempt, "failed to reinstall the previous release; retrying");
-        host.sleep(REVERT_DELAY * 2_u32.pow(attempt));
+        host.sleep(ROLLBACK_DELAY * 2_u32.pow(attempt));
     }
-    try_revert(job, host)
+    try_roll_back(job, host)
 }
 
-fn try_revert(job: &InstallJob, host: &mut impl Host) -> Result<(), NodeError> {
+fn try_roll_back(job: &InstallJob, host: &mut impl Host) -> Result<(), NodeError> {
     host.install(&job.fallback_package)?;
-    host.sleep(REVERT_DELAY);
+    host.sleep(ROLLBACK_DELAY);
     if host.has_daemon_exited() {
         return Err(NodeError::Exited);
     }

@@ -3,7 +3,8 @@
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use swarm_agent::session_state::SessionState;
 use swarm_api::NodeInstall;
@@ -24,13 +25,15 @@ use tonic::{Request, Response, Status, Streaming};
 use super::installation::Installation;
 use super::self_test::SelfTest;
 use super::store::{Store, is_finished};
-use super::{NodeError, admission, daemon};
+use super::{NodeError, UnlockKeyHandover, admission, daemon};
 use crate::transfer;
 
 /// Subdirectory of the state directory. It outlasts a membership, as the installation does.
 const DIR: &str = "upgrade";
 /// Upper bound for the size of a package's files, relative to the size of the package.
 const EXPANSION_FACTOR: u64 = 4;
+/// Interval between the checks whether a job has ended, and no longer needs the unlock key.
+const KEY_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Implementation of the [`NodeUpgrade`] gRPC service.
 pub struct NodeUpgradeService {
@@ -44,13 +47,14 @@ pub struct NodeUpgradeService {
 /// has interrupted. Must be called on a runtime.
 pub fn server(
     state_dir: &Path,
+    unlock_key: UnlockKeyHandover,
     session: watch::Receiver<SessionState>,
     engine: Engine,
     net: NodeNet,
 ) -> NodeUpgradeServer<NodeUpgradeService> {
     let dir = state_dir.join(DIR);
     let store = Store { dir: std::path::absolute(&dir).unwrap_or(dir) };
-    let local = Arc::new(Mutex::new(Local { store, program: own_path() }));
+    let local = Arc::new(Mutex::new(Local { store, program: own_path(), unlock_key }));
 
     let resumed = local.clone();
     spawn_blocking(move || {
@@ -59,8 +63,26 @@ pub fn server(
         }
     });
 
+    tokio::spawn(remove_key_after_job(Arc::downgrade(&local)));
+
     let self_test = SelfTest::new(engine, net);
     NodeUpgradeServer::new(NodeUpgradeService { local, session, self_test })
+}
+
+/// Removes the unlock key if a job ends and no leader asks for its result, as after the loss of the
+/// quorum. Runs until the service is dropped.
+async fn remove_key_after_job(local: Weak<Mutex<Local>>) {
+    loop {
+        tokio::time::sleep(KEY_CHECK_INTERVAL).await;
+        let Some(local) = local.upgrade() else { return };
+
+        let local = local.lock_owned().await;
+        if local.unlock_key.is_saved()
+            && let Err(error) = blocking(local, Local::remove_unneeded_key).await
+        {
+            tracing::warn!(%error, "failed to check whether the installation has ended");
+        }
+    }
 }
 
 /// Returns the path by which this daemon was started. That is the installed file even if it is a
@@ -146,10 +168,16 @@ impl NodeUpgrade for NodeUpgradeService {
 
         // Without a session, the leases of singletons are already running out.
         let has_session = self.session.borrow().connection.is_some();
-        let find_or_start = move |local: &Local| match local.store.job()? {
-            Some(job) if job.attempt_id == install.attempt_id => Ok(Some(job)),
-            _ if has_session => local.start(&install).map(Some),
-            _ => Ok(None),
+        let find_or_start = move |local: &Local| -> Result<Option<InstallJob>, NodeError> {
+            let job = match local.store.job()? {
+                Some(job) if job.attempt_id == install.attempt_id => job,
+                _ if has_session => local.start(&install)?,
+                _ => return Ok(None),
+            };
+            if is_finished(&job) {
+                local.unlock_key.remove();
+            }
+            Ok(Some(job))
         };
         let (_, job) = blocking(self.lock().await, find_or_start).await?;
         let Some(job) = job else {
@@ -196,6 +224,7 @@ struct Upload {
 struct Local {
     store: Store,
     program: PathBuf,
+    unlock_key: UnlockKeyHandover,
 }
 
 impl Local {
@@ -212,6 +241,7 @@ impl Local {
         }
         admission::check_upgrade(&release, &running)?;
         daemon::check_restartable()?;
+        self.unlock_key.check()?;
 
         let mut releases = vec![(signed, release)];
         if request.current_release.is_some() {
@@ -296,8 +326,9 @@ impl Local {
         self.store.save_job(&job)?;
 
         tracing::info!(%version, is_rollback = install.is_rollback, "starting the installer");
-        if let Err(error) = daemon::start_installer(&self.store) {
-            job.set_phase(InstallPhase::Reverted);
+        let started = self.unlock_key.save().and_then(|()| daemon::start_installer(&self.store));
+        if let Err(error) = started {
+            job.set_phase(InstallPhase::RolledBack);
             job.error = error.to_string();
             self.store.save_job(&job)?;
         }
@@ -338,9 +369,19 @@ impl Local {
         Ok(())
     }
 
+    fn remove_unneeded_key(&self) -> Result<(), NodeError> {
+        if !self.has_unfinished_job()? {
+            self.unlock_key.remove();
+        }
+        Ok(())
+    }
+
     fn resume(&self) -> Result<(), NodeError> {
+        self.remove_unneeded_key()?;
+
         // In this order, because an installer finishes its job before it releases the lock.
         if !self.store.is_installer_running() && self.has_unfinished_job()? {
+            self.unlock_key.save()?;
             daemon::start_installer(&self.store)?;
         }
         Ok(())
@@ -354,4 +395,27 @@ fn running_version() -> Result<Version, NodeError> {
 fn parse_version(text: &str) -> Result<Version, NodeError> {
     let version = Version::parse(text);
     Ok(version.map_err(|error| ReleaseError::InvalidManifest(error.to_string()))?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unlock_key_lasts_as_long_as_the_job() {
+        let dir = tempfile::tempdir_in("/dev/shm").unwrap();
+        let current_key = Box::new(|| Some("key".to_owned()));
+        let unlock_key = UnlockKeyHandover { run_dir: dir.path().to_owned(), current_key };
+        let store = Store { dir: dir.path().to_owned() };
+        let local = Local { store, program: PathBuf::new(), unlock_key };
+        local.unlock_key.save().unwrap();
+
+        for (phase, is_kept) in [(InstallPhase::Verifying, true), (InstallPhase::RolledBack, false)]
+        {
+            let job = InstallJob { phase: phase.into(), ..InstallJob::default() };
+            local.store.save_job(&job).unwrap();
+            local.remove_unneeded_key().unwrap();
+            assert_eq!(local.unlock_key.is_saved(), is_kept);
+        }
+    }
 }

@@ -26,8 +26,8 @@ const RUNNING_BINARY: &str = "/proc/self/exe";
 
 /// Returns whether the installer has nothing left to do for `job`.
 pub(super) fn is_finished(job: &InstallJob) -> bool {
-    use InstallPhase::{Installed, RevertFailed, Reverted};
-    matches!(job.phase(), Installed | Reverted | RevertFailed)
+    use InstallPhase::{Installed, RollbackFailed, RolledBack};
+    matches!(job.phase(), Installed | RolledBack | RollbackFailed)
 }
 
 #[derive(Debug, Clone)]

@@ -1,6 +1,6 @@
 //! Tests of the planner. A node's name gives its role: `l` leader, `f` follower, `w` worker.
 
-use swarm_api::{Annotations, ClusterSpec, VolumeOperation};
+use swarm_api::{Annotations, VolumeOperation};
 
 use super::*;
 
@@ -153,15 +153,6 @@ fn rollback_reports_a_failed_worker_after_all_other_nodes() {
 }
 
 #[test]
-fn enabling_autolock_stops_an_upgrade_before_the_next_restart() {
-    let circumstances = Circumstances { has_autolock: true, ..Circumstances::default() };
-    let step = |members: &str| next_step(&upgrade(), &nodes(members), &circumstances);
-
-    assert_eq!(step("l f1+ f2"), Step::Fail(PlanError::Autolock.to_string()));
-    assert_eq!(step("l+ f1+ f2+"), Step::Complete);
-}
-
-#[test]
 fn rollback_restarts_no_manager_while_another_is_down() {
     assert_eq!(step(&reversed(), "l+ f1+ f2+! w1+"), Step::Install(ids("w1")));
     assert_eq!(step(&reversed(), "l+ f1+ f2+! w1"), Step::Wait);
@@ -261,13 +252,17 @@ fn upgrade_rejects_unsuitable_versions() {
 }
 
 #[test]
-fn upgrade_needs_an_idle_and_healthy_cluster_without_autolock() {
+fn upgrade_needs_an_idle_and_healthy_cluster() {
     let error = |cluster: &Cluster, members: &str| {
         check_upgrade(cluster, &nodes(members), &version(NEW)).unwrap_err()
     };
     assert_eq!(error(&cluster_with(UpgradeState::Running), "l"), PlanError::Running(NEW.into()));
     assert_eq!(error(&Cluster::default(), "l f1! w1!"), PlanError::Unhealthy("f1, w1".into()));
+}
 
-    let spec = Some(ClusterSpec { autolock: true, ..ClusterSpec::default() });
-    assert_eq!(error(&Cluster { spec, ..Cluster::default() }, "l"), PlanError::Autolock);
+#[test]
+fn record_stays_while_it_has_a_restart_deadline() {
+    let recent = ClusterUpgrade { restart_deadline: Some(UnixTime::EPOCH.into()), ..reversed() };
+    assert_eq!(check_removable(&recent), Err(PlanError::LeasesExtended));
+    assert_eq!(check_removable(&reversed()), Ok(()));
 }

@@ -13,7 +13,7 @@ use tonic::{Code, Status};
 use super::{ForwardedBy, Recorder};
 
 /// User name of a caller without a certificate.
-const ANONYMOUS: &str = "anonymous";
+pub(super) const ANONYMOUS: &str = "anonymous";
 
 /// Request extension with the user name under which the call is audited.
 #[derive(Clone)]

@@ -59,8 +59,14 @@ struct ActionKey<'v> {
 }
 
 fn action_key(event: &AuditEvent) -> ActionKey<'_> {
-    let actor =
-        Actor { worker: &event.reported_by, user: &event.user, is_failure: is_failure(event) };
+    let is_failure = is_failure(event);
+
+    // Every sign-in is a call by the same anonymous user. One that succeeds is charged to the user
+    // who has signed in, as in the object `user ann`.
+    let is_sign_in = event.action == "sign_in" && !is_failure;
+    let user = event.object.strip_prefix("user ").filter(|_| is_sign_in).unwrap_or(&event.user);
+
+    let actor = Actor { worker: &event.reported_by, user, is_failure };
     ActionKey { actor, action: &event.action }
 }
 
@@ -274,6 +280,26 @@ mod tests {
             assert_eq!(store.view().all::<AuditBatch>().next().unwrap().events, first);
             // One of the first two events is charged to the other limit.
             assert_eq!(batch_sizes(&store).iter().sum::<usize>(), MAX_EVENTS - EVICTION_MARGIN + 1);
+        }
+    }
+
+    #[tokio::test]
+    async fn flood_of_sign_ins_preserves_those_of_other_users() {
+        let sign_in = |object: &str, outcome: &str| AuditEvent {
+            action: "sign_in".into(),
+            object: object.into(),
+            ..new_event("", "anonymous", 0, outcome)
+        };
+        for (object, outcome) in
+            [("user ann", "PermissionDenied"), ("user ann", "unknown"), ("user eve", "done")]
+        {
+            let store = Store::standalone();
+            let first = [sign_in("user ann", "done")];
+            write_at(&store, 1, &first).await;
+            for round in 0..3 {
+                write_at(&store, 2 + round, &vec![sign_in(object, outcome); MAX_EVENTS / 2]).await;
+            }
+            assert_eq!(store.view().all::<AuditBatch>().next().unwrap().events, first);
         }
     }
 

@@ -73,7 +73,7 @@ fn insert(tokens: &mut Vec<TemporaryJoinToken>, token: TemporaryJoinToken) -> Re
     if tokens.len() >= MAX_TOKENS {
         return Err(ApiError::Conflict(format!(
             "the swarm has reached the limit of {MAX_TOKENS} temporary join tokens: wait until \
-             some expire, or revoke them with 'swarmctl join-token --rotate'"
+             some expire, or revoke them with 'swarmctl cluster join-token --rotate'"
         )));
     }
 

@@ -64,6 +64,14 @@ fn validate_syntax(settings: &RemoteAccess) -> Result<(), String> {
         return Err(format!("the API and the web UI cannot both use port {}", settings.api_port));
     }
 
+    let host = &settings.ui_host;
+    let is_hostname = name::validate_container_hostname(host).is_ok()
+        && host.parse::<IpAddr>().is_err()
+        && !host.contains(char::is_uppercase);
+    if !host.is_empty() && !is_hostname {
+        return Err(format!("invalid host {host:?}: expected a name such as swarm.example.com"));
+    }
+
     if settings.names.len() > MAX_NAMES {
         return Err(format!("at most {MAX_NAMES} names are allowed"));
     }
@@ -107,7 +115,9 @@ mod tests {
     #[test]
     fn rejects_invalid_ports_and_names() {
         let is_valid = |api_port, ui_port, name: &str| {
-            validate_syntax(&RemoteAccess { api_port, ui_port, names: vec![name.into()] }).is_ok()
+            let names = vec![name.into()];
+            validate_syntax(&RemoteAccess { api_port, ui_port, names, ..Default::default() })
+                .is_ok()
         };
 
         assert!(is_valid(0, 0, "2001:db8::1") && is_valid(2376, 8443, "swarm.example.com"));

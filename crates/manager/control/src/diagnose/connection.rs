@@ -340,7 +340,10 @@ fn to_ipv4(view: &View, networks: &BTreeSet<&str>, address: IpAddr) -> Option<Ip
 /// Returns the IDs of the networks on which the tasks of a service can connect to other tasks.
 fn networks_of<'v>(view: &'v View, service: &'v Service) -> BTreeSet<&'v str> {
     let attachments = view.tasks_by_service(service.id()).flat_map(|task| &task.networks);
-    let connected = attachments.filter(|attachment| attachment.dynamic);
+    let ingress_id = view.ingress_network().map(|network| network.id.as_str());
+    let connected = attachments.filter(|attachment| {
+        attachment.dynamic && Some(attachment.network_id.as_str()) != ingress_id
+    });
 
     let mut ids: BTreeSet<&str> = connected.map(|added| added.network_id.as_str()).collect();
     ids.extend(service.networks().iter().map(|network| network.target.as_str()));

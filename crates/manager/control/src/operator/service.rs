@@ -77,7 +77,7 @@ fn is_scale_or_restart(before: &Service, after: &Service) -> bool {
 }
 
 /// Returns whether the managers have changed only what they derive from the routes and labels of
-/// other services, which can include replacing the tasks to join the ingress network.
+/// other services, which can include replacing the tasks to pass their ports to the ingress.
 fn is_derived_change(before: &Service, after: &Service) -> bool {
     if before.label_routes == after.label_routes && before.auth_target == after.auth_target {
         return false;

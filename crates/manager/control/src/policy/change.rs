@@ -180,6 +180,14 @@ fn replace(
     super::constraints::check_verifiable(tx.view(), &request.add_constraints)?;
     let mut cluster = stored_cluster(tx.view())?.clone();
 
+    // Operators control the pace of a rolling update, so they could keep the old tasks forever.
+    if policy.runtime != old.runtime && members::<Service>(tx.view(), stack).next().is_some() {
+        return Err(ApiError::Conflict(format!(
+            "cannot change the runtime of stack {stack} while it has services: run 'swarmctl stack \
+             rm {stack}', set the runtime, and deploy the stack again"
+        )));
+    }
+
     let must_wait = policy.has_host_access()
         && policy.had_operators
         && !trust::raise(tx, stack, &mut policy, request.confirm)?;
@@ -241,6 +249,11 @@ fn edit(
     check_count("permissions", policy.permissions.len(), MAX_PERMISSIONS)?;
     check_count("constraints", policy.constraints.len(), MAX_CONSTRAINTS)?;
 
+    if let Some(name) = &request.runtime {
+        swarm_api::runtime::check_name(name)
+            .map_err(|error| ApiError::Invalid(error.to_string()))?;
+        policy.runtime = swarm_api::runtime::canonical(name).to_owned();
+    }
     if let Some(quota) = &request.quota {
         policy.quota = Some(quota.or(&policy.quota.unwrap_or_default()));
     }

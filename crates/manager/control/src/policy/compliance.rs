@@ -49,6 +49,10 @@ impl<'a> Compliance<'a> {
     /// Adds the needs of a service. Fails if no permission could allow one of them.
     pub(super) fn add_service(&mut self, service: &Service) -> Result<(), ApiError> {
         if self.policy.has_host_access() {
+            // Host access implies every permission, but does not lift the policy's requirements.
+            if let Some(spec) = &service.spec {
+                self.runtime_need(spec)?;
+            }
             return Ok(());
         }
 
@@ -94,7 +98,9 @@ impl<'a> Compliance<'a> {
             None => Vec::new(),
         };
         for attachment in task.networks.iter().filter(|attachment| attachment.dynamic) {
+            // Only a route adds the ingress network, and the route has its own permission.
             let network = self.view.get::<Network>(attachment.network_id());
+            let network = network.filter(|network| !network.is_ingress());
             needs
                 .extend(network.and_then(|network| network_need(self.stack, self.policy, network)));
         }
@@ -135,6 +141,7 @@ impl<'a> Compliance<'a> {
         let Some(spec) = &service.spec else { return Ok(Vec::new()) };
 
         let mut needs = permission::service_needs(spec);
+        needs.extend(self.runtime_need(spec)?);
         needs.extend(self.file_needs(spec));
         needs.extend(self.route_needs(service));
         needs.extend(self.volume_needs(service)?);
@@ -152,6 +159,26 @@ impl<'a> Compliance<'a> {
             }
         }
         Ok(needs)
+    }
+
+    /// Fails if the policy requires another runtime. Without such a requirement, an external runtime
+    /// is host access, because its tasks have no user namespace.
+    fn runtime_need(&self, spec: &ServiceSpec) -> Result<Option<Need>, ApiError> {
+        let Some(container) = spec.container() else { return Ok(None) };
+        let (name, required) = (&container.runtime, &self.policy.runtime);
+
+        if required.is_empty() {
+            let need = || Need::new(PermissionKind::HostAccess, format!("runtime {name}"));
+            return Ok(swarm_api::runtime::is_external(name).then(need));
+        }
+        if name != required {
+            return Err(ApiError::Denied(format!(
+                "the policy of stack {} requires runtime {required}: remove the runtime from the \
+                 service, or wait until tasks with another runtime have stopped",
+                self.stack
+            )));
+        }
+        Ok(None)
     }
 
     fn file_needs(&self, spec: &ServiceSpec) -> Vec<Need> {

@@ -61,7 +61,7 @@ impl<'a> HostInputs<'a> {
 
     /// Describes the first input of `service` that the operators of `stack` can write.
     fn find_input(&self, service: &Service, stack: &str, policy: &StackPolicy) -> Option<String> {
-        let container = service.spec.as_ref()?.container()?;
+        let container = service.container()?;
         for reference in &container.secrets {
             let secret = self.view.get::<Secret>(reference.secret_id());
             if secret.is_some_and(|secret| stack_name(secret) == stack) {

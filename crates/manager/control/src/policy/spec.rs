@@ -46,13 +46,17 @@ fn task_without_force_update(spec: &ServiceSpec) -> Option<TaskSpec> {
     Some(TaskSpec { force_update: 0, ..task })
 }
 
-/// Adds the constraints of the stack's policy to a spec that is about to be stored, and gives the
-/// tasks of a restricted stack a private user namespace. `before` is the stored spec.
+/// Adds the constraints and the runtime of the stack's policy to a spec that is about to be stored,
+/// and gives the tasks of a restricted stack a private user namespace, unless an external runtime
+/// confines them instead. `before` is the stored spec.
 pub fn impose_policy(view: &View, before: Option<&ServiceSpec>, spec: &mut ServiceSpec) {
     let stack = stack::namespace(spec.annotations.as_ref());
     let Some(policy) = super::effective(view, stack) else { return };
     if let Some(task) = &mut spec.task {
         add_constraints(task, &policy.constraints);
+        if let Some(container) = task.container.as_mut().filter(|c| c.runtime.is_empty()) {
+            container.runtime.clone_from(&policy.runtime);
+        }
     }
 
     // A service that is older than the policy is not restarted only for its user namespace.

@@ -11,6 +11,7 @@ use swarm_orchestrator::task_stacks;
 use swarm_raft_store::{Transaction, View};
 
 use crate::operator::ownership::members;
+use crate::stack::variables;
 
 /// Maximum number of tasks that [`describe_remaining`] names.
 const MAX_DESCRIBED: usize = 5;
@@ -42,6 +43,15 @@ pub(super) fn raise(
              {stack}, and would control the nodes if a service with host access used them: deploy \
              that service in another stack, or review this one and run 'swarmctl stack policy' with \
              --confirm, which restarts all of its tasks at once"
+        )));
+    }
+
+    let untrusted = variables::untrusted_names(&view, stack);
+    if !untrusted.is_empty() {
+        return Err(ApiError::Conflict(format!(
+            "operators may have set the variables of stack {stack}: run 'swarmctl stack variables \
+             --env-rm {} {stack}', and set the variables again after the confirmation",
+            untrusted.join(" --env-rm ")
         )));
     }
 

@@ -15,7 +15,9 @@ use crate::operator::restricted_client;
 /// Applies defaults to the spec of a declared service and runs the validation that does not require
 /// the store.
 pub fn validate(Service { id, spec, registry_auth, .. }: Service) -> Result<Service, ApiError> {
-    new_service(id, CreateServiceRequest { spec, registry_auth, allow_unrunnable: true })
+    let request =
+        CreateServiceRequest { spec, registry_auth, allow_unrunnable: true, ..Default::default() };
+    new_service(id, request)
 }
 
 /// Writes the services of one transaction. The caller checks port conflicts after the last write.

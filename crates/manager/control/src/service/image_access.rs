@@ -19,6 +19,13 @@ use crate::context::{ControlContext, stored_cluster};
 use crate::operator::ownership::Stacks;
 use crate::operator::restricted_client;
 
+/// The origin of the spec that is written.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum SpecSource {
+    Request,
+    Rollback,
+}
+
 /// Updates `service.image_access` for a service that is about to be written. `view` still shows its
 /// stored version, if any.
 ///
@@ -27,7 +34,7 @@ pub fn update_records(
     context: &ControlContext,
     view: &View,
     service: &mut Service,
-    is_rollback: bool,
+    source: SpecSource,
 ) -> Result<(), ApiError> {
     let stored = view.get::<Service>(service.id());
     let stored_images: Vec<&str> = stored.into_iter().flat_map(current_images).collect();
@@ -46,7 +53,7 @@ pub fn update_records(
         if !stored_images.contains(&requested_image.as_str()) {
             if let Some(operator) = restricted_client(context.client.as_ref()) {
                 record_operator_image(operator, view, stored, service, &requested_image)?;
-            } else if !is_rollback {
+            } else if source == SpecSource::Request {
                 // An admin who selects the image lifts the restrictions of an earlier operator.
                 service.image_access.remove(&requested_image);
                 service.image_access.remove(&spec_image);

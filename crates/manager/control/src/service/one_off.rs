@@ -5,6 +5,7 @@ mod expiry;
 mod spec;
 
 use swarm_access::error::ApiError;
+use swarm_api::image_access::repository_of;
 use swarm_api::object::Stored;
 use swarm_api::{ContainerSpec, id};
 use swarm_raft_store::View;
@@ -42,7 +43,9 @@ pub async fn run(
     let (spec, note) = spec::derive(&view, source, task, &name, &request);
 
     // An admin's credentials must not pull an image that an operator has chosen.
-    let is_foreign_image = is_debug && restricted_client(context.client.as_ref()).is_some();
+    let has_other_repository = is_debug || changes_repository(source, &request.image);
+    let is_foreign_image =
+        has_other_repository && restricted_client(context.client.as_ref()).is_some();
     let may_use_auth = !is_foreign_image && has_credentials_for(source, task);
     let registry_auth = if may_use_auth { source.registry_auth.clone() } else { None };
     let creation = CreateServiceRequest { spec: Some(spec), registry_auth, ..Default::default() };
@@ -59,6 +62,14 @@ pub async fn run(
         })
         .await?;
     Ok(RunOneOffResponse { service_id, note })
+}
+
+/// Returns whether `image` is set, and is more than another version of the service's image.
+fn changes_repository(source: &Service, image: &str) -> bool {
+    let repository = |image: &str| ImageRef::parse(image).ok().map(|image| repository_of(&image));
+    let current = source.spec.as_ref().and_then(ServiceSpec::container);
+
+    !image.is_empty() && repository(image) != current.and_then(|spec| repository(&spec.image))
 }
 
 /// Returns the images of the job's template, which is that of `task` if one was selected. That task

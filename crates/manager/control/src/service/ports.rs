@@ -150,9 +150,11 @@ pub fn check_conflicts(before: &View, view: &View, id: &Id<Service>) -> Result<(
                     "a host-published port"
                 };
                 return Err(ApiError::Conflict(format!(
-                    "port '{}' of service '{name}' is already in use by service '{}' as {kind}",
+                    "port '{}' is already in use by service '{}' ({}) as {kind}, so service \
+                     '{name}' cannot publish it",
                     port.published,
-                    other.name()
+                    other.name(),
+                    other.id
                 )));
             }
         }

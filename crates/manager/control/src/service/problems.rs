@@ -128,7 +128,7 @@ fn check_recurring_crashes(view: &View, service: &Service, now: UnixTime, report
         Some(task) => {
             (format!("{summary}: {}", task.status_reason()), remedy::for_task(view, service, task))
         }
-        None => (summary.clone(), format!("run 'swarmctl service failures {}'", service.name())),
+        None => (summary.clone(), format!("run 'swarmctl doctor --since 168h {}'", service.name())),
     };
     report
         .add(&RECURRING_CRASHES, Object::of(service), cause, remedy)
@@ -188,7 +188,7 @@ fn check_pending_update(view: &View, service: &Service, now: UnixTime, report: &
         }
 
         let cause = format!("a new task of its update is pending: {}", status.message);
-        let remedy = format!("run 'swarmctl explain {}' to see why on each node", service.name());
+        let remedy = format!("run 'swarmctl doctor {}' to see why on each node", service.name());
         report
             .add(&UPDATE_PENDING, Object::of(service), cause, remedy)
             .redacted("a new task of its update is pending");
@@ -214,10 +214,7 @@ fn check_dependencies(view: &View, report: &mut Report) {
         }
 
         let (reason, remedy) = if dependency.is_global() {
-            (
-                "no node is eligible",
-                format!("run 'swarmctl explain {name}' to see why on each node"),
-            )
+            ("no node is eligible", format!("run 'swarmctl doctor {name}' to see why on each node"))
         } else {
             ("it is scaled to zero", format!("run 'swarmctl service scale {name}=1'"))
         };
@@ -279,7 +276,7 @@ fn check_task_count(view: &View, service: &Service, now: UnixTime, report: &mut 
             format!("unless it is only slow to start, {}", remedy::read_log(service))
         }
         (None, None) => {
-            format!("run 'swarmctl explain {}' to see why on each node", service.name())
+            format!("run 'swarmctl doctor {}' to see why on each node", service.name())
         }
     };
 

@@ -160,8 +160,10 @@ fn resolve_networks(view: &View, spec: &mut ServiceSpec) -> Result<(), ApiError>
 
         let network = view.resolve::<Network>(attachment.network_id())?;
         if network.is_ingress() {
-            let message = "service cannot be explicitly attached to the ingress network";
-            return Err(ApiError::Invalid(message.into()));
+            return Err(ApiError::Invalid(format!(
+                "Service cannot be explicitly attached to the ingress network \"{}\"",
+                network.name()
+            )));
         }
         attachment.target.clone_from(&network.id);
 

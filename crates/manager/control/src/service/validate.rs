@@ -4,7 +4,7 @@
 
 use swarm_access::error::ApiError;
 use swarm_api::constraint::Constraint;
-use swarm_api::limits::MAX_REPLICAS;
+use swarm_api::limits::{MAX_OBJECT_BYTES, MAX_REPLICAS};
 use swarm_api::service_spec::Mode;
 use swarm_api::*;
 use swarm_spec::log_driver;
@@ -57,12 +57,13 @@ pub fn service(mut spec: ServiceSpec, allow_unrunnable: bool) -> Result<ServiceS
     Ok(spec)
 }
 
-/// Prefixes the message of a validation error with the name of the service.
+/// Adds the name of the service to a validation error. The name comes last, because Docker's clients
+/// match the start of the message.
 fn with_name(name: &str, error: ApiError) -> ApiError {
     match error {
-        ApiError::Invalid(message) => ApiError::Invalid(format!("service {name}: {message}")),
+        ApiError::Invalid(message) => ApiError::Invalid(format!("{message} (service {name})")),
         ApiError::Unsupported(message) => {
-            ApiError::Unsupported(format!("service {name}: {message}"))
+            ApiError::Unsupported(format!("{message} (service {name})"))
         }
         other => other,
     }
@@ -94,6 +95,14 @@ pub(super) fn registry_auth(auth: Option<&RegistryAuth>) -> Result<(), ApiError>
             "a registry credential field is {len} bytes, which exceeds the limit of \
              {MAX_REGISTRY_AUTH_BYTES}"
         )));
+    }
+    Ok(())
+}
+
+/// Limits the size of `Service.submitted_values`.
+pub(super) fn submitted_values(values: &str) -> Result<(), ApiError> {
+    if values.len() > MAX_OBJECT_BYTES {
+        return Err(invalid(format!("the spec exceeds the limit of {MAX_OBJECT_BYTES} bytes")));
     }
     Ok(())
 }
@@ -248,7 +257,7 @@ fn check_resources(resources: Option<&ResourceRequirements>) -> Result<(), ApiEr
         }
         if amount.memory_bytes != 0 && amount.memory_bytes < MIN_MEMORY_BYTES {
             return Err(ApiError::Invalid(format!(
-                "invalid memory value {}: must be at least 4MiB",
+                "invalid memory value {}: Must be at least 4MiB",
                 amount.memory_bytes
             )));
         }

@@ -230,7 +230,7 @@ fn bypassed_copy_warning(view: &View, name: &str) -> Option<String> {
     let other = unmanaged_nodes(view, name).into_iter().find(|node| node.id != volume.node_id)?;
     Some(format!(
         "the tasks will use the managed volume {name} on node {}, not the possibly newer data on \
-         node {}: to select that instead, see 'swarmctl volume copies {name}'",
+         node {}: to select that instead, see 'swarmctl volume copy ls {name}'",
         volume.hostname,
         other.hostname()
     ))
@@ -242,7 +242,7 @@ fn several_copies_warning(view: &View, name: &str) -> Option<String> {
     let [first, second, ..] = hosts[..] else { return None };
     Some(format!(
         "several nodes have a volume {name}, including {first} and {second}, and the tasks will \
-         use only one: to select it, see 'swarmctl volume copies {name}'"
+         use only one: to select it, see 'swarmctl volume copy ls {name}'"
     ))
 }
 
@@ -256,7 +256,7 @@ fn removed_volume_warning(view: &View, name: &str) -> Option<String> {
 
     Some(format!(
         "volume {name} starts empty because it was removed: to get its data back, see \
-         'swarmctl volume copies {name}'"
+         'swarmctl volume copy ls {name}'"
     ))
 }
 

@@ -26,7 +26,6 @@ pub fn for_change<'a>(
     for service in services {
         let mut own = obstacles(after, service);
         own.extend(conditions(context, after, service));
-        own.extend(restart_for_first_route(before, service));
         own.extend(update_downtime(before, service));
         own.extend(canary::warning(before, service));
         let mut all = name_service(service, &own);
@@ -99,23 +98,6 @@ fn conditions(context: &ControlContext, view: &View, service: &Service) -> Vec<S
     warnings
 }
 
-/// Warns if a change that would otherwise keep the tasks replaces them, so that the proxies can reach
-/// them, and a new task cannot be expected to start before the old one stops.
-fn restart_for_first_route(before: &View, service: &Service) -> Option<String> {
-    let old = before.get::<Service>(service.id())?;
-
-    let joins_ingress = service.is_proxied() && !old.needs_ingress_network();
-    let has_tasks = before.tasks_by_service(service.id()).any(Task::should_run);
-    let is_interrupted = joins_ingress
-        && has_tasks
-        && old.task_spec() == service.task_spec()
-        && !service.spec.as_ref()?.tasks_may_overlap();
-
-    let warning = "the first route restarts the tasks, which must join the ingress network: the \
-                   service can be unavailable until the new tasks are ready";
-    is_interrupted.then(|| warning.to_owned())
-}
-
 /// Warns if an update adds a route to a service whose updates interrupt requests: it has a single
 /// replica and stops it first, although the old and the new task could run at the same time.
 /// `before` is the state that preceded the update.
@@ -163,8 +145,8 @@ pub fn down_nodes(view: &View, service: &Service) -> Option<String> {
     let list = names.join(", ");
     match names.len() {
         0 => None,
-        1 => Some(format!("node {list} is down, and gets this version when it returns")),
-        _ => Some(format!("nodes {list} are down, and get this version when they return")),
+        1 => Some(format!("node {list} is down, and gets this revision when it returns")),
+        _ => Some(format!("nodes {list} are down, and get this revision when they return")),
     }
 }
 

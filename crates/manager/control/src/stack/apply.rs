@@ -12,12 +12,12 @@ use swarm_api::object::Stored;
 use swarm_raft_store::{StoreError, View};
 use swarm_rpc::prelude::*;
 
-use super::declaration::{Declared, DeclaredStack};
+use super::declaration::{Declared, DeclaredStack, OmittedFiles};
 use super::revision::{self, Origin};
 use super::rotate::{self, Phase, VersionNames};
 use super::sync_status::Transition;
 use super::writer::{MANIFEST_ID_INDEX, StackWriter};
-use super::{diff, follow, manifest, network, query, state};
+use super::{diff, follow, manifest, network, query, state, variables};
 use crate::context::ControlContext;
 use crate::operator::ownership::stack_name;
 use crate::service;
@@ -46,11 +46,15 @@ async fn apply_in_phase(
     request: ApplyStackRequest,
     phase: Phase,
 ) -> Result<ApplyStackResponse, ApiError> {
-    let stack = prepare_stack(context, request.spec, request.keep_omitted_files).await?;
+    let omitted_files =
+        if request.keep_omitted_files { OmittedFiles::Keep } else { OmittedFiles::Reject };
+    let stack = prepare_stack(context, request.spec, omitted_files).await?;
     let sync = request.sync.as_ref();
 
     let follow_effect = sync.map(FollowEffect::Sync);
-    let result = commit(context, &stack.name, &request.expected_state, follow_effect, |writer| {
+    let changes = request.variables.unwrap_or_default();
+    let state = &request.expected_state;
+    let result = commit(context, &stack.name, state, follow_effect, &changes, |writer| {
         let Some(attempt) = sync else { return deploy(writer, &stack, request.prune, phase) };
 
         follow::check_attempt(context, writer.tx.view(), writer.stack, attempt)?;
@@ -67,8 +71,7 @@ pub async fn upload(
     context: &ControlContext,
     request: UploadStackFilesRequest,
 ) -> Result<UploadStackFilesResponse, ApiError> {
-    let keep_omitted_files = false;
-    let stack = prepare_stack(context, request.spec, keep_omitted_files).await?;
+    let stack = prepare_stack(context, request.spec, OmittedFiles::Reject).await?;
 
     context
         .write_idempotent(|tx| {
@@ -85,12 +88,12 @@ pub async fn upload(
 async fn prepare_stack(
     context: &ControlContext,
     spec: Option<StackSpec>,
-    keep_omitted_files: bool,
+    omitted_files: OmittedFiles,
 ) -> Result<DeclaredStack, ApiError> {
     let mut spec = spec.unwrap_or_default();
     operator::check_stack(context.client.as_ref(), &spec.name)?;
     sops::decrypt_stack(context, &mut spec).await?;
-    DeclaredStack::new(context.client.as_ref(), spec, keep_omitted_files)
+    DeclaredStack::new(context.client.as_ref(), spec, omitted_files)
 }
 
 /// Restores an earlier revision. If the stack follows a repository, following is suspended.
@@ -104,11 +107,16 @@ pub async fn roll_back(
     let reason = format!("rolled back by {}", context.user);
     let follow_effect = Some(FollowEffect::Suspend(&reason));
 
-    let result =
-        commit(context, &request.stack, &request.expected_state, follow_effect, |writer| {
-            restore(writer, request.revision)
-        })
-        .await?;
+    let changes = VariableChanges::default();
+    let result = commit(
+        context,
+        &request.stack,
+        &request.expected_state,
+        follow_effect,
+        &changes,
+        |writer| restore(writer, request.revision),
+    )
+    .await?;
     Ok(RollbackStackResponse { result: Some(result) })
 }
 
@@ -128,6 +136,7 @@ async fn commit(
     stack: &str,
     expected_state: &str,
     follow_effect: Option<FollowEffect<'_>>,
+    variable_changes: &VariableChanges,
     write: impl Fn(&mut StackWriter<'_>) -> Result<Origin, ApiError> + Sync,
 ) -> Result<StackResult, ApiError> {
     let committed = context.write_idempotent(|tx| {
@@ -138,6 +147,7 @@ async fn commit(
         let origin = write(&mut writer)?;
         let revision = revision::record(&mut writer, &before, origin)?;
         let StackWriter { services, mut warnings, .. } = writer;
+        variables::store(context, tx, stack, variable_changes)?;
 
         let transition = follow_effect.map(|effect| match effect {
             FollowEffect::Sync(attempt) => Transition::Applied(attempt, revision),
@@ -199,7 +209,8 @@ fn deploy(
     let services = stack.services.iter().map(|Declared { object, location, .. }| {
         (with_versions(object.clone(), &secrets, &configs), location.as_str())
     });
-    write_services(writer, services.collect(), prune)?;
+    let others = if prune { OtherServices::Remove } else { OtherServices::Keep };
+    write_services(writer, services.collect(), others)?;
 
     let client = writer.context.client.as_ref();
     Ok(Origin {
@@ -249,8 +260,7 @@ fn restore(writer: &mut StackWriter<'_>, number: u64) -> Result<Origin, ApiError
         .services
         .iter()
         .map(|service| (with_route_secrets(service.clone(), &names), location));
-    let prune = true;
-    write_services(writer, services.collect(), prune)?;
+    write_services(writer, services.collect(), OtherServices::Remove)?;
 
     service::canary::skip_for_rollback(writer.tx, &view, stack)?;
     service::auto_update::record_rollback(writer.tx, &view, stack)?;
@@ -300,17 +310,23 @@ fn select_version(name: &mut String, versions: &VersionNames) {
     }
 }
 
-/// Creates or updates `services`, each with its source position. If `prune` is set, removes the
-/// stack's other services.
+/// The treatment of a stack's services that are no longer declared.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OtherServices {
+    Keep,
+    Remove,
+}
+
+/// Creates or updates `services`, each with its source position.
 fn write_services(
     writer: &mut StackWriter<'_>,
     services: Vec<(Service, &str)>,
-    prune: bool,
+    others: OtherServices,
 ) -> Result<(), ApiError> {
     let before = writer.tx.view().clone();
     let names: BTreeSet<&str> = services.iter().map(|(service, _)| service.name()).collect();
     for service in manifest::declared_services(&before, writer.stack) {
-        if prune && !names.contains(service.name()) {
+        if others == OtherServices::Remove && !names.contains(service.name()) {
             writer.tx.remove::<Service>(service.id())?;
         }
     }

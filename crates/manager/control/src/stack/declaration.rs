@@ -36,13 +36,20 @@ pub struct DeclaredStack {
     pub profiles: Vec<String>,
 }
 
+/// The treatment of a secret or config that is declared without data.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum OmittedFiles {
+    /// The file keeps its current version.
+    Keep,
+    Reject,
+}
+
 impl DeclaredStack {
-    /// Validates `spec` and adds the namespace label to its objects. If `keep_omitted_files` is
-    /// set, a secret or config without data keeps its current version instead of being invalid.
+    /// Validates `spec` and adds the namespace label to its objects.
     pub fn new(
         client: Option<&ApiClient>,
         spec: StackSpec,
-        keep_omitted_files: bool,
+        omitted_files: OmittedFiles,
     ) -> Result<Self, ApiError> {
         name::validate_service(&spec.name)
             .map_err(|error| ApiError::Invalid(format!("stack: {error}")))?;
@@ -66,7 +73,7 @@ impl DeclaredStack {
                     if is_digest {
                         spec.data = declaration.sha256;
                     }
-                    let is_kept = keep_omitted_files && spec.data.is_empty();
+                    let is_kept = omitted_files == OmittedFiles::Keep && spec.data.is_empty();
                     let object = $type { spec: Some(spec), ..$type::default() };
                     Declared {
                         object,

@@ -20,18 +20,19 @@ pub trait StackFile: SecretOrConfig {
     /// Returns the ID and name in each of the container's references to this kind.
     fn references_mut(container: &mut ContainerSpec) -> Vec<(&mut String, &mut String)>;
 
-    /// Returns whether a container would receive the same file from both objects. If `is_digest` is
-    /// set, the data of `declared` is a SHA-256 digest.
-    fn has_same_content(&self, declared: &Self, is_digest: bool) -> bool {
-        let data = self.annotations_and_data().map_or(&[][..], |(_, data)| data);
-        let declared_data = declared.annotations_and_data().map_or(&[][..], |(_, data)| data);
+    /// Returns whether a container would receive the same file from both objects.
+    fn has_same_content(&self, declared: &Self) -> bool {
+        self.content() == declared.content() && self.template_driver() == declared.template_driver()
+    }
 
-        let is_same = if is_digest {
-            digest(&SHA256, data).as_ref() == declared_data
-        } else {
-            data == declared_data
-        };
-        is_same && self.template_driver() == declared.template_driver()
+    /// Like [`Self::has_same_content`], but the data of `declared` is a SHA-256 digest.
+    fn has_same_digest(&self, declared: &Self) -> bool {
+        digest(&SHA256, self.content()).as_ref() == declared.content()
+            && self.template_driver() == declared.template_driver()
+    }
+
+    fn content(&self) -> &[u8] {
+        self.annotations_and_data().map_or(&[][..], |(_, data)| data)
     }
 }
 

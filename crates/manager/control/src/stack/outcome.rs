@@ -235,7 +235,7 @@ pub(super) fn earlier_rollback(service: &Service) -> Option<DeployOutcome> {
 fn runs_declared_tasks(view: &View, service: &Service, declared: &Service) -> bool {
     let actual = manifest::declared_state(view, service);
 
-    // An update can fail although it keeps the template, as when it adds the first route. Only the
+    // An update can fail although it keeps the template, as when it changes a route. Only the
     // rest of the spec then shows the rollback.
     if of_rolled_back(service).is_some() {
         return spec_without_mode(&actual) == spec_without_mode(declared);

@@ -12,7 +12,6 @@ use crate::context::ControlContext;
 use crate::operator::ownership::{has_members, stack_name};
 use crate::operator::restricted_client;
 use crate::page::Page;
-use crate::redact;
 
 /// Lists the stacks that have services or revisions.
 pub async fn list(
@@ -43,7 +42,7 @@ fn summarize(context: &ControlContext, view: &View, name: &str) -> StackSummary 
     let stack = &*outcome::current(view, stored, context.clock.now());
     summary.latest = stack.revisions.last().cloned();
     summary.revision = stack.latest_revision();
-    summary.follow = redact::follow(stack, context.client.as_ref());
+    summary.follow = stack.follow.clone();
     summary.drifted = drift::has_drifted(view, stack);
     summary
 }
@@ -83,7 +82,8 @@ pub async fn get(
     Ok(GetStackResponse {
         revisions: stored.map(|stored| revisions_with_images(&view, stored)).unwrap_or_default(),
         modified: latest.is_some_and(|latest| !manifest::has_same_specs(latest, &current)),
-        follow: stored.and_then(|stored| redact::follow(stored, context.client.as_ref())),
+        follow: stored.and_then(|stored| stored.follow.clone()),
+        variables: stored.map(Stack::variable_values).unwrap_or_default().into_keys().collect(),
         drifted: stored.is_some_and(|stored| drift::has_drifted(&view, stored)),
         services: names(&objects.services),
         networks: networks.map(|annotations| annotations.name.clone()).collect(),

@@ -85,7 +85,13 @@ pub fn apply<T: StackFile>(
         if *is_kept {
             candidates.retain(|file| is_keepable(current.as_ref(), *file, object));
         } else {
-            candidates.retain(|file| file.has_same_content(object, *is_digest));
+            candidates.retain(|file| {
+                if *is_digest {
+                    file.has_same_digest(object)
+                } else {
+                    file.has_same_content(object)
+                }
+            });
         }
 
         let newest_match = candidates.into_iter().max_by_key(|file| file.created_index());
@@ -165,7 +171,7 @@ pub fn restore<T: StackFile>(writer: &mut StackWriter<'_>, files: &[T]) -> Resul
 /// Fails if a secret or config that `services` reference has been removed. A new object with the
 /// same name is not a substitute, because the author of the revision may not be allowed to use it.
 pub fn check_references(view: &View, services: &[Service]) -> Result<(), ApiError> {
-    for container in services.iter().filter_map(|service| service.spec.as_ref()?.container()) {
+    for container in services.iter().filter_map(Service::container) {
         for secret in &container.secrets {
             require::<Secret>(view, secret.secret_id(), &secret.secret_name)?;
         }

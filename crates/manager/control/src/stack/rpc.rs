@@ -24,6 +24,12 @@ crate::control_service! {
         audit |request, _| format!("stack {}", request.stack);
     remove_stack(RemoveStackRequest) -> RemoveStackResponse = stack::remove,
         audit |request, _| format!("stack {}", request.stack);
+    update_stack_variables(UpdateStackVariablesRequest) -> UpdateStackVariablesResponse
+        = stack::variables::update,
+        audit |request, _| format!("stack {}", request.stack);
+    reveal_stack_variables(RevealStackVariablesRequest) -> RevealStackVariablesResponse
+        = stack::variables::reveal,
+        audit |request, _| format!("stack {}", request.stack);
     list_stacks(ListStacksRequest) -> ListStacksResponse = stack::list;
     get_stack(GetStackRequest) -> GetStackResponse = stack::get;
     diff_stack(DiffStackRequest) -> DiffStackResponse = stack::compare;

@@ -132,9 +132,8 @@ fn replace<T: StackFile>(
     }
     secret_config::validate(&new)?;
 
-    let is_digest = false;
     let (identical, stale): (Vec<&T>, Vec<&T>) =
-        versions.iter().copied().partition(|file| file.has_same_content(&new, is_digest));
+        versions.iter().copied().partition(|file| file.has_same_content(&new));
     let stale: BTreeSet<&str> = stale.into_iter().map(|file| file.id().as_str()).collect();
     let stale_users = services_referencing(before, &stale);
 

@@ -6,7 +6,7 @@ use swarm_api::{
     FailureAction, JobRun, Node, RestartCondition, RestartPolicy, RolloutStatus, RunState, Service,
     ServiceCounts, Task, TaskState, UpdateState, slot,
 };
-use swarm_orchestrator::should_restart;
+use swarm_orchestrator::{ingress_address_error, should_restart};
 use swarm_raft_store::View;
 
 use crate::service::warnings::down_nodes;
@@ -85,12 +85,45 @@ fn readiness_state(view: &View, service: &Service, state: State) -> Option<(Stat
         }
     }
 
+    if state == State::Converged
+        && let Some(task) = tasks().find(|task| is_joining_ingress(view, service, task))
+    {
+        let name = task.slot_name();
+        let reason = match ingress_address_error(view, task) {
+            Some(error) => format!("{name} cannot join the ingress network: {error}"),
+            None => format!("{name} is joining the ingress network"),
+        };
+        return Some((State::Progressing, reason));
+    }
+
     // In any other update, the orchestrator pauses or rolls back for a late task.
     let action = service.update_config().map(|config| config.failure_action());
     if service.is_updating() && action != Some(FailureAction::FailureContinue) {
         return None;
     }
     service.late_task(tasks()).map(|task| (State::Failed, task.describe_late()))
+}
+
+/// Returns whether the task was running before its service got a route, and its node has yet to
+/// connect the task to the ingress network and to request the route.
+fn is_joining_ingress(view: &View, service: &Service, task: &Task) -> bool {
+    let is_serving = service.is_proxied()
+        && service.is_current_task(task)
+        && task.should_run()
+        && task.state() == TaskState::Running
+        && view.node_of(task).is_some_and(|node| !node.is_down());
+    if !is_serving {
+        return false;
+    }
+
+    let Some(ingress) = view.ingress_network() else { return false };
+    match task.networks.iter().find(|attachment| attachment.network_id == ingress.id) {
+        Some(attachment) if attachment.dynamic => {
+            !task.has_link(attachment) || task.awaits_readiness_result()
+        }
+        Some(_) => false,
+        None => true,
+    }
 }
 
 /// Returns the state and reason for the latest run of a job. A job without runs has no pending

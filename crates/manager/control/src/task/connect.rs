@@ -87,7 +87,7 @@ pub async fn disconnect(
                 let message = format!("task {task_name} is not connected to network {name}");
                 return Err(ApiError::NotFound(message));
             }
-            Some(attachment) if !attachment.dynamic => {
+            Some(attachment) if !attachment.dynamic || network.is_ingress() => {
                 let service = task.service_name();
                 return Err(ApiError::Conflict(format!(
                     "task {task_name} is attached to network {name} by its service: detach it with \

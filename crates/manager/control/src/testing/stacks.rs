@@ -46,7 +46,7 @@ pub fn shop(secret: &str, config: &str) -> StackSpec {
         sources: vec![ComposeFile {
             name: "shop.yaml".into(),
             text: "services: ...".into(),
-            referenced: false,
+            ..Default::default()
         }],
         profiles: vec!["debug".into()],
     }

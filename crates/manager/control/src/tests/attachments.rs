@@ -78,7 +78,7 @@ async fn task_and_node_hold_addresses_while_connected() {
     assert_eq!(
         context.read_back::<Task>(task.id()).unwrap().networks,
         task.networks,
-        "reconciler should not modify attachments"
+        "orchestrator should not modify attachments"
     );
     let request = || RemoveNetworkRequest { network: "lab".into() };
     let error = network::remove(&context, request()).await.unwrap_err().to_string();

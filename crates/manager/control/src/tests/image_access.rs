@@ -98,6 +98,35 @@ async fn outdated_task_keeps_its_restriction_and_gets_no_later_credentials() {
 }
 
 #[tokio::test]
+async fn one_off_image_gets_credentials_only_for_the_repository_of_the_service() {
+    let (admin, operator) = admin_and_operator().await;
+    create_service(&operator, spec_with_image("r.example/web:1")).await.unwrap();
+    let auth = RegistryAuth {
+        registry: "r.example".into(),
+        username: "admin".into(),
+        password: "hidden".into(),
+        ..RegistryAuth::default()
+    };
+    let update = update_request(&stored_service(&admin), spec_with_image("r.example/web:2"));
+    service::update(&admin, UpdateServiceRequest { registry_auth: Some(auth), ..update })
+        .await
+        .unwrap();
+
+    for (image, has_credentials) in [("r.example/web:3", true), ("r.example/bank:1", false)] {
+        let request = RunOneOffRequest {
+            target: "shop_web".into(),
+            image: image.into(),
+            ..Default::default()
+        };
+        let job_id = service::one_off::run(&operator, request).await.unwrap().service_id;
+
+        let job = admin.store.view().resolve::<Service>(&job_id).unwrap().clone();
+        assert_eq!(job.registry_auth.is_some(), has_credentials, "{image}");
+        assert_eq!(job.spec.unwrap().container().unwrap().image, image);
+    }
+}
+
+#[tokio::test]
 async fn denies_operator_foreign_cluster_registry_repositories() {
     let (admin, operator) = admin_and_operator().await;
     let mut cluster = admin.store.view().cluster().unwrap().clone();

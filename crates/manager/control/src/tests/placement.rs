@@ -1,4 +1,4 @@
-//! Placement explanations and dry runs, which must match the reconciler and perform no writes.
+//! Placement explanations and dry runs, which must match the orchestrator and perform no writes.
 
 use swarm_api::id::Id;
 use swarm_api::time::UnixTime;
@@ -53,7 +53,7 @@ fn placements(response: &SimulateChangeResponse) -> Vec<(&str, &str, &str)> {
     slots.map(|s| (s.name.as_str(), s.node_before.as_str(), s.node_after.as_str())).collect()
 }
 
-/// Runs the reconciler on the real store until it converges.
+/// Runs the orchestrator on the real store until it converges.
 pub async fn converge(context: &ControlContext) {
     let (now, cancel) = (context.clock.now(), CancellationToken::new());
     assert!(swarm_orchestrator::simulate(&context.store, now, &cancel).await.unwrap());
@@ -152,7 +152,7 @@ async fn dry_run_batch_is_atomic() {
     let change = Some(Change::Batch(SimulatedChanges { changes }));
     let request = SimulateChangeRequest { change, validate_only: true };
     let error = dry_run::simulate(&context, request).await.unwrap_err().to_string();
-    assert!(error.starts_with("service job: invalid schedule \"61 * * * *\""), "{error}");
+    assert!(error.starts_with("invalid schedule \"61 * * * *\""), "{error}");
     assert!(context.store.view().by_name::<Service>("web").is_none());
 }
 

@@ -77,10 +77,10 @@ async fn resolves_spec_names_to_ids() {
 
     let request = RemoveSecretRequest { secret: "password".into() };
     let error = secret::remove(&context, request).await.unwrap_err();
-    assert_eq!(error.to_string(), "secret 'password' is in use by the following service(s): web");
+    assert_eq!(error.to_string(), "secret 'password' is in use by the following service: web");
     let request = RemoveNetworkRequest { network: "front".into() };
     let error = network::remove(&context, request).await.unwrap_err();
-    assert!(error.to_string().contains("service(s): web"), "{error}");
+    assert!(error.to_string().contains("in use by service web"), "{error}");
 
     desired.task.as_mut().unwrap().networks = vec![attach("nowhere")];
     let error = create_service(&context, desired).await.unwrap_err();
@@ -91,11 +91,15 @@ async fn resolves_spec_names_to_ids() {
 async fn port_conflict_names_both_services() {
     let context = test_context().await;
     create_service(&context, spec_with_port("web", 8080, PublishMode::Ingress)).await.unwrap();
+    let id = context.store.view().resolve::<Service>("web").unwrap().id.clone();
     for mode in [PublishMode::Ingress, PublishMode::Host] {
         let error = create_service(&context, spec_with_port("api", 8080, mode)).await.unwrap_err();
         assert_eq!(
             error.to_string(),
-            "port '8080' of service 'api' is already in use by service 'web' as an ingress port"
+            format!(
+                "port '8080' is already in use by service 'web' ({id}) as an ingress port, so \
+                 service 'api' cannot publish it"
+            )
         );
     }
     // The scheduler places conflicting host-mode ports on different nodes.
@@ -169,7 +173,7 @@ async fn service_name_and_mode_are_immutable() {
 }
 
 #[tokio::test]
-async fn reconciler_removes_tasks_of_removed_service() {
+async fn orchestrator_removes_tasks_of_removed_service() {
     let context = test_context().await;
     let web = create_service(&context, spec("web")).await.unwrap();
     let task = Task {
@@ -256,9 +260,9 @@ async fn rollback_target_keeps_objects_in_use() {
     for state in [UpdateState::Updating, UpdateState::UpdatePaused] {
         set_update_state(state).await;
         let error = secret::remove(&context, secret()).await.unwrap_err();
-        assert!(error.to_string().contains("service(s): web"), "{error}");
+        assert!(error.to_string().contains("following service: web"), "{error}");
         let error = network::remove(&context, network()).await.unwrap_err();
-        assert!(error.to_string().contains("service(s): web"), "{error}");
+        assert!(error.to_string().contains("in use by service web"), "{error}");
     }
     set_update_state(UpdateState::UpdateCompleted).await;
     secret::remove(&context, secret()).await.unwrap();

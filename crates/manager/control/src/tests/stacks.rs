@@ -7,6 +7,7 @@ mod outcomes;
 mod revisions;
 mod sops_files;
 mod uploads;
+mod variables;
 
 use super::*;
 use crate::stack as handlers;
@@ -182,7 +183,7 @@ async fn remove_retains_only_objects_in_use_outside_stack() {
     other.task.as_mut().unwrap().networks.push(attachment);
     create_service(&context, other).await.unwrap();
     let errors = remove(&context).await.unwrap().errors;
-    assert_eq!(errors, ["network shop_net is in use by the following service(s): other"]);
+    assert_eq!(errors, ["network shop_net is in use by service other"]);
     let view = context.store.view();
     let counts = [view.count::<Secret>(), view.count::<Config>(), view.count::<StackManifest>()];
     assert_eq!((counts, names::<Service>(&context)), ([0; 3], vec!["other".to_owned()]));

@@ -215,7 +215,7 @@ async fn reverted_node_is_one_problem_with_one_remedy() {
     problems.sort_by_key(Problem::subject);
     let subjects: Vec<String> = problems.iter().map(Problem::subject).collect();
     assert_eq!(subjects, ["node a", "volume newer"]);
-    assert!(problems[0].remedy.contains("'swarmctl volume promote --node a'"), "{problems:?}");
+    assert!(problems[0].remedy.contains("'swarmctl volume copy promote --node a'"), "{problems:?}");
 
     let promote = async |node: &str| {
         copies::promote_reverted(&context, PromoteRevertedCopiesRequest { node: node.into() }).await

@@ -280,7 +280,7 @@ fn find_copy<'c>(
 ) -> Result<&'c VolumeCopy, ApiError> {
     copies.iter().find(|copy| copy.id == id).ok_or_else(|| {
         ApiError::NotFound(format!(
-            "volume {name} has no copy {id}: see 'swarmctl volume copies {name}'"
+            "volume {name} has no copy {id}: see 'swarmctl volume copy ls {name}'"
         ))
     })
 }

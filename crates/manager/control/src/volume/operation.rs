@@ -86,7 +86,7 @@ pub fn copy_node<'v>(view: &'v View, volume: &Volume) -> Result<&'v Node, ApiErr
     let name = volume.name();
 
     let problem = if !volume.conflicts.is_empty() {
-        format!("has conflicting copies: see 'swarmctl volume copies {name}'")
+        format!("has conflicting copies: see 'swarmctl volume copy ls {name}'")
     } else if volume.awaits_inventories {
         "may have a newer copy, because the cluster was recovered: see 'swarmctl volume ls'".into()
     } else {

@@ -107,7 +107,8 @@ fn check_reverted_nodes(view: &View, report: &mut Report) {
             names.join(", ")
         );
         let remedy = format!(
-            "to continue with the data on that disk, run 'swarmctl volume promote --node {host}'; \
+            "to continue with the data on that disk, \
+             run 'swarmctl volume copy promote --node {host}'; \
              if a volume has a newer backup or standby copy, first run 'swarmctl volume restore \
              VOLUME' or 'swarmctl volume failover VOLUME'"
         );
@@ -135,7 +136,7 @@ fn check_availability(view: &View, volume: &Volume, report: &mut Report) {
     } else if failover::is_advisable(view, volume) {
         format!("{alternative}run 'swarmctl volume failover {name}'")
     } else if copies::has_alternative(view, volume) {
-        format!("{alternative}choose from 'swarmctl volume copies {name}', or restore a backup")
+        format!("{alternative}choose from 'swarmctl volume copy ls {name}', or restore a backup")
     } else {
         format!("{alternative}run 'swarmctl volume restore {name}'")
     };
@@ -161,8 +162,9 @@ fn check_divergence(view: &View, volume: &Volume, report: &mut Report) {
         node.trusted_name()
     );
     let remedy = format!(
-        "if the managers were reverted, choose from 'swarmctl volume copies {name}' with 'volume \
-         promote' or 'volume discard'; if not, the node may be compromised, so do not use its copy"
+        "if the managers were reverted, choose from 'swarmctl volume copy ls {name}' with 'volume \
+         copy promote' or 'volume copy rm'; if not, the node may be compromised, \
+         so do not use its copy"
     );
     report.add(&VOLUME_DIVERGED, Object::of(volume), cause, remedy);
 }
@@ -177,7 +179,7 @@ fn check_drain(view: &View, volume: &Volume, report: &mut Report) {
 
     let service = task.service_name();
     let cause = format!("in use on the draining node {}, and not being moved", node.hostname());
-    let remedy = format!("run 'swarmctl explain {service}' to see why its task cannot move");
+    let remedy = format!("run 'swarmctl doctor {service}' to see why its task cannot move");
     report.add(&VOLUME_BLOCKS_DRAIN, Object::of(volume), cause, remedy);
 }
 

@@ -23,7 +23,7 @@ const STANDBY_OUTDATED: Kind = Kind::new(
     "The standby copy of a volume is older than its max-loss, or cannot be created.",
 )
 .notifies(EventType::StandbyOutdated);
-// It sends no notification, because a deployment during a pass is enough to cause it.
+// It sends no notification, because a deployment during a refresh is enough to cause it.
 const STANDBY_FAILING: Kind = Kind::new(
     "standby-failing",
     Severity::Warning,
@@ -145,8 +145,9 @@ fn check_kept_copies(view: &View, volume: &Volume, report: &mut Report) {
     };
     let name = volume.name();
     let remedy = format!(
-        "see 'swarmctl volume copies {name}'; run 'swarmctl volume discard {name} COPY' for each \
-         kept copy whose last writes are not needed, or 'swarmctl volume promote {name} COPY' to \
+        "see 'swarmctl volume copy ls {name}'; run 'swarmctl volume copy rm {name} COPY' for each \
+         kept copy whose last writes are not needed, or \
+         'swarmctl volume copy promote {name} COPY' to \
          return to a copy on a node that you trust"
     );
     // The latest copy identifies the failover, so that each one is notified.
@@ -168,15 +169,15 @@ pub(super) fn problem(
         None => failure(view, standby),
     };
 
-    // A first pass that takes too long counts too.
-    let first_pass = standby.pass.as_ref().and_then(|pass| pass.started_at);
+    // A first refresh that takes too long counts too.
+    let first_refresh = standby.refresh.as_ref().and_then(|refresh| refresh.started_at);
     let max_loss = to_std_or(standby.max_loss.as_ref(), Duration::MAX);
-    let since = standby.captured_at.or(first_pass).map(UnixTime::from);
+    let since = standby.captured_at.or(first_refresh).map(UnixTime::from);
     let is_old = since.is_some_and(|since| now.saturating_duration_since(since) > max_loss);
     if is_old && !volume.has_up_to_date_standby() {
         let limit = duration::format(max_loss);
         let detail = failure.map(|failure| format!(": {failure}")).unwrap_or_default();
-        let cause = format!("no pass has completed within its max-loss of {limit}{detail}");
+        let cause = format!("no refresh has completed within its max-loss of {limit}{detail}");
         return Some((&STANDBY_OUTDATED, cause));
     }
 

@@ -232,8 +232,8 @@ fn check_selector(view: &View, selector: &LogSelector, access_log: bool) -> Resu
         return Err(ApiError::Invalid("access logs are selected by service, not by task".into()));
     }
     if !view.cluster().is_some_and(|cluster| cluster.http_settings().access_log) {
-        let message =
-            "access logs are disabled: enable them with 'swarmctl update --http-access-log'";
+        let message = "access logs are disabled: enable them with \
+                       'swarmctl cluster update --http-access-log'";
         return Err(ApiError::Invalid(message.into()));
     }
     Ok(())

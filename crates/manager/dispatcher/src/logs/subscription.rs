@@ -16,7 +16,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::listener::Listeners;
-use crate::http_settings::is_proxy_node;
+use crate::assignments::http_settings::is_proxy_node;
 
 /// Time allowed for a node to open or reopen its listener stream.
 pub const LISTENER_TIMEOUT: Duration = Duration::from_secs(2);

@@ -11,10 +11,10 @@ use swarm_api::{
 use swarm_orchestrator::testing::{on_network, publish_port, task_template};
 
 use super::*;
-use crate::affected::Affected;
 use crate::assignments::Scope;
-use crate::endpoint::EndpointCache;
-use crate::peer_list::PeerList;
+use crate::assignments::affected::Affected;
+use crate::assignments::endpoint::EndpointCache;
+use crate::assignments::peer_list::PeerList;
 
 fn create_secret(world: &World, id: &str) {
     let spec = Some(SecretSpec { data: id.as_bytes().to_vec(), ..Default::default() });

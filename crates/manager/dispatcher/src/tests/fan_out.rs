@@ -9,7 +9,7 @@ use swarm_orchestrator::testing::{on_network, publish_port};
 
 use super::streaming::AssignmentTable;
 use super::*;
-use crate::assignment_set::AssignmentSet;
+use crate::assignments::assignment_set::AssignmentSet;
 use crate::assignments::{Scope, to_assignment};
 
 const NODES: [&str; 4] = ["a", "b", "c", "d"];
@@ -181,7 +181,7 @@ fn split_update_sends_policies_before_endpoints_and_tasks_last() {
 
 #[test]
 fn large_update_is_sent_in_small_messages() {
-    let mut desired = crate::cache::Desired::default();
+    let mut desired = crate::assignments::cache::Desired::default();
     for number in 0..500 {
         let service_id = format!("{number:01000}");
         let key = AssignmentKey::NetworkPolicy(IdBuf::new(&service_id));
@@ -190,7 +190,8 @@ fn large_update_is_sent_in_small_messages() {
     }
 
     let mut set = AssignmentSet::new(0, Id::new("a"));
-    let messages = set.incremental_messages(&Scope::all(), desired, &mut Default::default());
+    let messages: Vec<_> =
+        set.incremental_messages(&Scope::all(), desired, &mut Default::default()).collect();
 
     assert!(messages.iter().all(|message| message.encoded_len() < 40_000));
     assert_eq!(messages.iter().map(|message| message.changes.len()).sum::<usize>(), 500);

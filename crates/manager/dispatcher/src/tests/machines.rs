@@ -52,7 +52,7 @@ async fn report_stamp(leader: &TestDispatcher, agent: &Agent, disk_stamp: u64) {
 fn assert_clone(result: Result<Agent, Status>) {
     let status = result.err().expect("the clone should be rejected");
     assert_eq!(ErrorReason::from_status(&status), ErrorReason::NodeCloned, "{status:?}");
-    for part in ["10.0.0.1", "10.0.0.2", "swarmctl leave"] {
+    for part in ["10.0.0.1", "10.0.0.2", "swarmctl cluster leave"] {
         assert!(status.message().contains(part), "{status:?}");
     }
 }

@@ -13,8 +13,8 @@ use swarm_orchestrator::testing::{annotations, task_template};
 
 use super::*;
 use crate::assignments::Scope;
-use crate::cache::Desired;
-use crate::http::HttpCache;
+use crate::assignments::cache::Desired;
+use crate::assignments::http::HttpCache;
 
 fn in_scope(
     cache: &mut HttpCache,

@@ -422,3 +422,24 @@ async fn singleton_lease_shortens_heartbeat_period() {
         assert_eq!(response.period.unwrap().seconds, seconds, "{node}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn upgraded_node_is_not_down_before_the_restart_deadline() {
+    let world = World::new(&["a", "b"]);
+    let upgrade = swarm_api::ClusterUpgrade {
+        installs: vec![swarm_api::NodeInstall { node_id: "a".into(), ..Default::default() }],
+        restart_deadline: Some((world.now + Duration::from_secs(100)).into()),
+        ..Default::default()
+    };
+    world.edit::<Cluster>("cluster", |cluster| cluster.upgrade = Some(upgrade.clone()));
+
+    let leader = start_dispatcher(&world.store);
+    drop(leader.open_session("a").await);
+    drop(leader.open_session("b").await);
+    sleep_secs(95.0).await;
+    assert_eq!(node_state(&world, "a"), NodeState::NodeDisconnected);
+    assert_eq!(node_state(&world, "b"), NodeState::NodeDown);
+
+    sleep_secs(10.0).await;
+    assert_eq!(node_state(&world, "a"), NodeState::NodeDown);
+}

@@ -16,10 +16,10 @@ use swarm_rpc::assignments_message::Type;
 use swarm_rpc::patch;
 
 use super::*;
-use crate::affected::Affected;
-use crate::assignment_set::AssignmentSet;
 use crate::assignments::Scope;
-use crate::http::HttpCache;
+use crate::assignments::affected::Affected;
+use crate::assignments::assignment_set::AssignmentSet;
+use crate::assignments::http::HttpCache;
 
 fn assignment_key(assignment: &Assignment) -> AssignmentKey {
     match assignment.item.as_ref().unwrap() {

@@ -10,7 +10,7 @@ use swarm_orchestrator::task_status::record_task_statuses;
 use swarm_orchestrator::testing::annotations;
 
 use super::*;
-use crate::affected::Affected;
+use crate::assignments::affected::Affected;
 use crate::assignments::{Scope, assignments_in_scope};
 
 /// Returns a cluster in which node `b` restores a backup of `old` into volume `data` on node `a`.

@@ -1,5 +1,5 @@
 //! Address allocation for standalone containers attached to cluster networks. Each node reports its
-//! complete set of attachments, which is stored in the node object so that the reconciler treats
+//! complete set of attachments, which is stored in the node object so that the orchestrator treats
 //! the addresses as used.
 
 use std::collections::HashMap;

@@ -29,7 +29,7 @@ const MAX_RETENTION_ERROR: Duration = Duration::from_secs(15 * 60);
 /// The facts that the leader's monotonic clock confirms about its wall clock.
 #[derive(Clone, Debug)]
 pub(crate) struct ObservedTime {
-    /// From the start of the reconciler or the last step, until after the pass's view was taken.
+    /// From the start of the orchestrator or the last step, until after the pass's view was taken.
     pub(crate) steady: Range<UnixTime>,
     /// The result of `Clock::accepted_time`.
     pub(crate) accepted: UnixTime,
@@ -61,11 +61,9 @@ pub(crate) fn correct_retention(pass: &Pass<'_>, volume: &mut Volume) {
     }
 }
 
-/// Returns the time from which to wait for a lease that was last renewed at `stored`. The node
-/// measures the lease with a monotonic clock, and `stored` may be from a clock that was behind this
-/// one. A new leader therefore waits for a whole lease.
-pub(crate) fn lease_start(pass: &Pass<'_>, stored: UnixTime) -> UnixTime {
-    pass.cache.observed_time.as_ref().map_or(stored, |observed| stored.max(observed.steady.start))
+/// Returns the time at which this leader started, or its clock last stepped.
+pub(crate) fn steady_since(pass: &Pass<'_>) -> UnixTime {
+    pass.cache.observed_time.as_ref().map_or(UnixTime::EPOCH, |observed| observed.steady.start)
 }
 
 /// Returns the time from which a timeout counts that started at `stored`, which may be from a clock

@@ -91,7 +91,6 @@ fn eq_ignoring_status(old: &Task, new: &Task) -> bool {
         eviction_reason,
         stop_first_reason,
         scheduled_stop_first,
-        starts_first,
         userns,
         docker_socket,
         restricted,
@@ -125,7 +124,6 @@ fn eq_ignoring_status(old: &Task, new: &Task) -> bool {
         && *prefetch_images == old.prefetch_images
         && *stop_first_reason == old.stop_first_reason
         && *scheduled_stop_first == old.scheduled_stop_first
-        && *starts_first == old.starts_first
         && *userns == old.userns
         && *docker_socket == old.docker_socket
         && *restricted == old.restricted

@@ -41,10 +41,8 @@ use crate::slot::new_task::{create_task, retry_replacement};
 use crate::slot::node_condition::NodeCondition;
 use crate::slot::readiness::{recheck_tasks, take_over_requirements};
 use crate::slot::serving::{AvailabilityGuard, SlotAvailability, task_availability};
-use crate::slot::up_to_date::{lacks_only_ingress, matches_spec};
-use crate::slot::{
-    ingress_network, is_prepared, is_stop_first, may_overlap, self_terminated, status_time,
-};
+use crate::slot::up_to_date::matches_spec;
+use crate::slot::{is_prepared, is_stop_first, self_terminated, status_time};
 
 /// Update progress of a slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -354,14 +352,6 @@ impl<'s> RollingUpdate<'s> {
         };
         let Some(id) = created else { return };
         take_over_requirements(pass, self.service, &id, &slot.old_tasks);
-
-        // Nobody expects a new route to stop a service. As in a drain, both tasks have the same spec.
-        let is_for_route = ingress_network(pass).is_some_and(|ingress| {
-            slot.old_tasks.iter().any(|old| lacks_only_ingress(self.service, old, ingress))
-        });
-        if is_for_route && may_overlap(self.service) {
-            pass.edit_task(&id, |task| task.starts_first = true);
-        }
     }
 }
 

@@ -111,7 +111,7 @@ impl PassCache {
         self.scheduler_view.borrow()
     }
 
-    /// Takes the scheduler view for modification. The caller must revert its changes and call
+    /// Takes the scheduler view for modification. The caller must undo its changes and call
     /// `restore_scheduler_view`.
     pub(crate) fn take_scheduler_view(&self) -> ClusterView {
         self.scheduler_view.take()

@@ -162,7 +162,7 @@ impl Scope {
             self.nodes.insert(node_id.to_owned());
         }
         self.retry_waiting |= frees_resources;
-        // The last standby pass of a host shutdown waits for the volume's tasks to stop.
+        // The last standby refresh of a host shutdown waits for the volume's tasks to stop.
         if frees_resources {
             self.volumes.extend(task.volumes.iter().map(|binding| binding.volume_id().to_owned()));
         }
@@ -260,9 +260,9 @@ fn operation_step(volume: &Volume) -> Option<(&str, i32, VolumeStage)> {
     Some((&operation.id, operation.phase, operation.stage()))
 }
 
-/// Returns the stage of the standby pass in progress.
+/// Returns the stage of the standby refresh in progress.
 fn standby_stage(volume: &Volume) -> Option<VolumeStage> {
-    Some(volume.standby.as_ref()?.pass.as_ref()?.stage())
+    Some(volume.standby.as_ref()?.refresh.as_ref()?.stage())
 }
 
 fn host_routes(node: &Node) -> &[String] {

@@ -20,13 +20,12 @@ pub(crate) fn set_predecessors<'d>(pass: &'d Pass<'_>, group: &mut TaskGroup<'d>
     }
 
     let Some(service) = pass.service(group.service_id) else { return };
-    let is_start_first = update_order(service, service.update_config()) == UpdateOrder::StartFirst;
+    let may_overlap = update_order(service, service.update_config()) == UpdateOrder::StartFirst;
     let running = pass.tasks_of_service(group.service_id).filter(|t| is_on_healthy_node(pass, t));
     let by_slot: BTreeMap<Slot, &Task> = running.map(|task| (Slot::for_task(task), task)).collect();
 
     for candidate in group.tasks.iter_mut().filter(|task| is_replacement(pass, task.task_id)) {
         let Some(task) = pass.task(candidate.task_id) else { continue };
-        let may_overlap = is_start_first || task.starts_first;
         candidate.predecessor = by_slot.get(&Slot::for_task(task)).and_then(|old| {
             Some(Predecessor { task_id: old.id(), node_id: old.node_id()?, may_overlap })
         });

@@ -52,8 +52,6 @@ pub(crate) fn create_task(
 
     let id = pass.new_id();
     let dependencies = service.spec.iter().flat_map(|spec| &spec.depends_on);
-    let routes = swarm_api::route::effective_routes(service).iter();
-    let route_ports: BTreeSet<u32> = routes.map(|route| route.port).collect();
     let timestamp = Some(pass.now.into());
     let status = TaskStatus { timestamp, message: "created".into(), ..TaskStatus::default() };
 
@@ -76,7 +74,7 @@ pub(crate) fn create_task(
         image_access,
         mount_image_access,
         depends_on: dependencies.map(|dependency| dependency.service.clone()).collect(),
-        route_ports: route_ports.into_iter().collect(),
+        route_ports: route_ports(service),
         readiness: Some(service.readiness_check()),
         ready_timeout: Some(to_proto(service.ready_timeout())),
         wakeable: service.is_wakeable(),
@@ -86,6 +84,13 @@ pub(crate) fn create_task(
     let id = IdBuf::new(id);
     stack_policy::add_constraints(pass, &id);
     Some(id)
+}
+
+/// Returns the value of [`Task::route_ports`] for the service's current routes.
+pub(crate) fn route_ports(service: &Service) -> Vec<u32> {
+    let routes = swarm_api::route::effective_routes(service).iter();
+    let ports: BTreeSet<u32> = routes.map(|route| route.port).collect();
+    ports.into_iter().collect()
 }
 
 /// Retries a failed replacement after the restart policy's delay. The slot's old task keeps running

@@ -8,7 +8,7 @@ use swarm_api::{Task, TaskState, defaults};
 
 use super::status_time;
 use crate::lease;
-use crate::orchestrate::clock_skew::lease_start;
+use crate::orchestrate::clock_skew::steady_since;
 use crate::pass::Pass;
 pub(crate) use crate::pass::cache::NodeCondition;
 
@@ -59,7 +59,7 @@ pub(crate) fn lease_expiry(pass: &Pass<'_>, task: &Task) -> Option<UnixTime> {
         Some(_) => return None,
     };
 
-    Some(lease_start(pass, last_contact) + lease::LEASE_DURATION + lease::EXPIRY_MARGIN)
+    Some(lease::expiry(pass.view.cluster(), last_contact, steady_since(pass)))
 }
 
 /// Returns the time at which a replacement can start even though the stopping task `old` has not

@@ -1,9 +1,7 @@
 //! Checks whether a task matches its service's current spec.
 
 use swarm_api::constraint::Constraint;
-use swarm_api::{
-    EndpointSpec, Network, Node, Placement, PortConfig, Service, ServiceSpec, Task, TaskSpec,
-};
+use swarm_api::{EndpointSpec, Node, Placement, PortConfig, Service, ServiceSpec, Task, TaskSpec};
 use swarm_spec::volume::policy::BACKUP_PREFIX;
 use swarm_spec::volume::standby;
 
@@ -18,16 +16,6 @@ pub(crate) fn matches_spec(pass: &Pass<'_>, service: &Service, task: &Task) -> b
     endpoint_matches(pass, service, task)
         && (task.spec_version == service.spec_version
             || task.spec.as_ref().is_some_and(|old| is_equivalent_spec(pass, old, current, task)))
-}
-
-/// Returns whether the task is outdated only because the HTTP proxies cannot reach it, as when its
-/// service has got its first route.
-pub(crate) fn lacks_only_ingress(service: &Service, task: &Task, ingress: &Network) -> bool {
-    let ports = task.endpoint.as_ref().map_or(&[][..], |e| &e.ports);
-    service.is_proxied()
-        && task.networks.iter().all(|attachment| attachment.network_id != ingress.id)
-        && task.spec.as_deref() == service.task_spec()
-        && task_level_ports(service.ports()) == task_level_ports(ports)
 }
 
 /// Returns the spec whose placement applies to the task: that of its service if the task is up to
@@ -119,9 +107,10 @@ fn endpoint_matches(pass: &Pass<'_>, service: &Service, task: &Task) -> bool {
     }
 
     let ports = task.endpoint.as_ref().map_or(&[][..], |e| &e.ports);
-    let missing_ingress = service.needs_ingress_network()
+    // A port of the routing mesh needs the default route, which a `dynamic` attachment lacks.
+    let missing_ingress = service.has_ingress_ports()
         && ingress_network(pass)
-            .is_some_and(|n| task.networks.iter().all(|a| a.network_id != n.id));
+            .is_some_and(|n| task.networks.iter().all(|a| a.dynamic || a.network_id != n.id));
     task_level_ports(service.ports()) == task_level_ports(ports) && !missing_ingress
 }
 

@@ -500,3 +500,23 @@ fn usage_projection_matches_actual_allocation() {
 fn replicated_mode(replicas: u64) -> swarm_api::service_spec::Mode {
     swarm_api::service_spec::Mode::Replicated(swarm_api::ReplicatedMode { replicas })
 }
+
+#[test]
+fn exhausted_ingress_network_is_named_for_a_first_route() {
+    let mut world = World::new(&["a"]);
+    world.edit::<Network>("ingress", |network| {
+        add_subnet(network.spec.get_or_insert_default(), "192.168.9.0/29");
+    });
+    world.create_service("web", 6, |_| {});
+    world.converge();
+    let errors = |world: &World| -> Vec<crate::AllocationError> {
+        let view = world.store.view();
+        let tasks = world.tasks("web");
+        tasks.iter().filter_map(|task| crate::ingress_address_error(&view, task)).collect()
+    };
+    assert!(errors(&world).is_empty());
+
+    world.update_service("web", |spec| spec.routes = vec![swarm_api::HttpRoute::default()]);
+    world.run_passes();
+    assert!(errors(&world)[0].to_string().starts_with("no free address in network ingress"));
+}

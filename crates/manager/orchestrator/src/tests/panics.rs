@@ -1,4 +1,4 @@
-//! Tests for the reconciler loop with passes that panic, with paused time.
+//! Tests for the orchestrator loop with passes that panic, with paused time.
 
 use std::time::{Duration, SystemTime};
 
@@ -12,17 +12,17 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::*;
 use crate::runner::{Planner, plan_with_random_ids, run_with_planner};
-use crate::{PassCache, ReconcileError};
+use crate::{OrchestratorError, PassCache};
 
-/// Longer than the maximum backoff and the time after which a restarted reconciler has recovered.
+/// Longer than the maximum backoff and the time after which a restarted orchestrator has recovered.
 const RECOVERY: Duration = Duration::from_secs(100);
 
-struct Reconciler {
+struct Orchestrator {
     statuses: Statuses,
-    task: AbortOnDropHandle<Result<(), ReconcileError>>,
+    task: AbortOnDropHandle<Result<(), OrchestratorError>>,
 }
 
-impl Reconciler {
+impl Orchestrator {
     fn start(world: &World, planner: Planner) -> Self {
         let start = Instant::now();
         let clock = Clock::new(move || SystemTime::UNIX_EPOCH + 1000 * SECOND + start.elapsed());
@@ -70,7 +70,7 @@ async fn poisoned_service_is_skipped_and_reported_until_it_is_updated() {
     let world = World::new(&["a"]);
     world.create_service("bad", 1, |_| {});
     world.create_service("web", 2, |_| {});
-    let reconciler = Reconciler::start(&world, panic_for_poisoned_service);
+    let orchestrator = Orchestrator::start(&world, panic_for_poisoned_service);
 
     sleep(SECOND / 2).await;
     assert_eq!(assigned_tasks(&world, "web"), 2);
@@ -83,7 +83,7 @@ async fn poisoned_service_is_skipped_and_reported_until_it_is_updated() {
     assert_eq!(assigned_tasks(&world, "later"), 1);
 
     // The trials ran after 0, 1, 3 and 7 seconds.
-    let [failure] = reconciler.failures().try_into().unwrap();
+    let [failure] = orchestrator.failures().try_into().unwrap();
     assert_eq!(failure.key, "service/bad");
     assert_eq!(failure.cause, "panicked: poisoned");
     assert_eq!(failure.count, 4);
@@ -91,7 +91,7 @@ async fn poisoned_service_is_skipped_and_reported_until_it_is_updated() {
     world.set_image("bad", "app:2");
     sleep(RECOVERY).await;
     assert_eq!(assigned_tasks(&world, "bad"), 1);
-    assert_eq!(reconciler.failures(), []);
+    assert_eq!(orchestrator.failures(), []);
 }
 
 #[tokio::test(start_paused = true)]
@@ -103,7 +103,7 @@ async fn tasks_of_poisoned_service_are_evicted_only_after_it_recovers() {
         placement.constraints = vec!["node.labels.disk==ssd".into()];
     });
     world.converge();
-    let _reconciler = Reconciler::start(&world, panic_for_poisoned_service);
+    let _orchestrator = Orchestrator::start(&world, panic_for_poisoned_service);
     sleep(SECOND / 2).await;
 
     world.set_node_label("a", "disk", "hdd");
@@ -119,26 +119,26 @@ async fn tasks_of_poisoned_service_are_evicted_only_after_it_recovers() {
 async fn poisoned_service_is_no_longer_reported_after_its_removal() {
     let world = World::new(&["a"]);
     world.create_service("bad", 1, |_| {});
-    let reconciler = Reconciler::start(&world, panic_for_poisoned_service);
+    let orchestrator = Orchestrator::start(&world, panic_for_poisoned_service);
 
     sleep(SECOND / 2).await;
-    assert_eq!(reconciler.failures().len(), 1);
+    assert_eq!(orchestrator.failures().len(), 1);
 
     world.remove::<Service>("bad");
     sleep(RECOVERY).await;
-    assert_eq!(reconciler.failures(), []);
+    assert_eq!(orchestrator.failures(), []);
 }
 
 #[tokio::test(start_paused = true)]
-async fn panic_that_no_object_explains_restarts_the_reconciler_with_backoff() {
+async fn panic_that_no_object_explains_restarts_the_orchestrator_with_backoff() {
     let world = World::new(&["a"]);
     world.create_service("bad", 1, |_| {});
     world.create_service("web", 1, |_| {});
-    let reconciler = Reconciler::start(&world, panic_for_any_scope);
+    let orchestrator = Orchestrator::start(&world, panic_for_any_scope);
 
-    // The reconciler started after 0, 1, 3, 7, 15 and 31 seconds.
+    // The orchestrator started after 0, 1, 3, 7, 15 and 31 seconds.
     sleep(40 * SECOND).await;
-    let [failure] = reconciler.failures().try_into().unwrap();
+    let [failure] = orchestrator.failures().try_into().unwrap();
     assert_eq!(failure.key, "");
     assert_eq!(failure.cause, "panicked: poisoned");
     assert_eq!(failure.count, 6);
@@ -146,5 +146,5 @@ async fn panic_that_no_object_explains_restarts_the_reconciler_with_backoff() {
     world.remove::<Service>("bad");
     sleep(RECOVERY).await;
     assert_eq!(assigned_tasks(&world, "web"), 1);
-    assert_eq!(reconciler.failures(), []);
+    assert_eq!(orchestrator.failures(), []);
 }

@@ -1,4 +1,5 @@
-//! An automatic rollback restores only a spec that the HTTP ingress can coexist with.
+//! A route replaces no task, and an automatic rollback restores only a spec that the HTTP ingress
+//! can coexist with.
 
 use swarm_api::{FailureAction, HttpRoute};
 
@@ -42,20 +43,27 @@ fn rollback_does_not_restore_routes_without_an_ingress_network() {
 }
 
 #[test]
-fn first_route_does_not_stop_the_only_task_first() {
+fn first_route_keeps_the_task_but_a_mesh_port_replaces_it() {
     let mut world = world_with_service(1, one_by_one());
+    let id = world.active_tasks("web")[0].id.clone();
+
     world.update_service("web", add_route);
-    // The control API starts a new version for the first route.
-    world.edit::<Service>("web", |web| web.spec_version += 1);
-
-    for _ in 0..5 {
-        world.run_passes();
-        let active = world.active_tasks("web");
-        assert!(active.iter().any(|task| task.state() == TaskState::Running), "{active:?}");
-        world.run_agents();
-    }
-
     world.advance_secs(60);
-    assert_eq!(world.update_state("web"), UpdateState::UpdateCompleted);
-    assert_eq!(world.tasks("web").len(), 2);
+    let tasks = world.tasks("web");
+    assert_eq!(tasks.len(), 1);
+    assert_eq!((&tasks[0].id, tasks[0].state()), (&id, TaskState::Running));
+    let [attachment] = &tasks[0].networks[..] else { panic!("{:?}", tasks[0].networks) };
+    assert_eq!(attachment.network_id, "ingress");
+    assert!(attachment.dynamic && !attachment.address.is_empty());
+
+    world.update_service("web", |spec| {
+        let ports = vec![PortConfig { published: 8080, target: 80, ..PortConfig::default() }];
+        spec.endpoint = Some(EndpointSpec { ports, ..EndpointSpec::default() });
+    });
+    // The control API starts a new version for a change of the ports.
+    world.edit::<Service>("web", |web| web.spec_version += 1);
+    world.advance_secs(60);
+    let task = world.active_tasks("web").pop().unwrap();
+    assert_ne!(task.id, id);
+    assert!(!task.networks[0].dynamic);
 }

@@ -1,4 +1,4 @@
-//! Tests for the reconciler loop, with paused time.
+//! Tests for the orchestrator loop, with paused time.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -89,8 +89,8 @@ async fn restart_timer_fires_without_commits() {
     assert!((5000..5100).contains(&start.elapsed().as_millis()), "{:?}", start.elapsed());
 }
 
-/// Runs the reconciler with a clock that is `offset_secs` ahead of the world's. Returns the seconds
-/// until it lets another task than `old` run.
+/// Runs the orchestrator with a clock that is `offset_secs` ahead of the world's. Returns the
+/// seconds until it lets another task than `old` run.
 async fn seconds_until_replaced(world: &World, old: &Task, offset_secs: i64) -> u64 {
     let start = tokio::time::Instant::now();
     let base = UnixTime::from_nanos(world.now.as_nanos() + offset_secs * 1_000_000_000);

@@ -30,6 +30,20 @@ fn replacement_starts_after_lease_expires() {
 }
 
 #[test]
+fn replacement_waits_for_the_restart_deadline_of_an_upgrade() {
+    let mut world = world_with_singleton();
+    let restart_deadline = Some((world.now + std::time::Duration::from_secs(100)).into());
+    let upgrade = swarm_api::ClusterUpgrade { restart_deadline, ..Default::default() };
+    world.edit::<swarm_api::Cluster>("cluster", |cluster| cluster.upgrade = Some(upgrade.clone()));
+
+    world.set_node_state(&active_task(&world).node_id, NodeState::NodeDown);
+    world.advance_secs(101);
+    assert_eq!(active_task(&world).state(), TaskState::Ready);
+    world.advance_secs(1);
+    assert_eq!(active_task(&world).state(), TaskState::Running);
+}
+
+#[test]
 fn expired_lease_of_a_replaced_task_is_not_a_crash() {
     let mut world = world_with_singleton();
     let task = active_task(&world);

@@ -240,7 +240,7 @@ fn any_early_termination_counts_as_failure() {
 }
 
 #[test]
-fn superseded_or_reverted_update_stops() {
+fn superseded_or_undone_update_stops() {
     for (next, unchanged) in [("app:3", 0), ("app:1", 2)] {
         let mut world = world_with_service(3, UpdateConfig { delay: seconds(10), ..one_by_one() });
         let before: Vec<String> = world.active_tasks("web").into_iter().map(|t| t.id).collect();

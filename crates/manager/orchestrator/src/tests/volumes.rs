@@ -34,8 +34,8 @@ fn never_restart(spec: &mut ServiceSpec) {
     set_restart_policy(spec, RestartPolicy { condition, ..Default::default() });
 }
 
-/// Sets the standby policy of the first mount: passes every 10s, and a max-loss of 70s. The service
-/// is a singleton if `failover` is `auto`.
+/// Sets the standby policy of the first mount: refreshes every 10s, and a max-loss of 70s. The
+/// service is a singleton if `failover` is `auto`.
 fn set_standby(spec: &mut ServiceSpec, failover: &str) {
     let task = task_template(spec);
     task.singleton |= failover == "auto";
@@ -100,10 +100,10 @@ impl World {
         });
     }
 
-    fn report_pass(&self, name: &str, stage: VolumeStage) {
+    fn report_refresh(&self, name: &str, stage: VolumeStage) {
         self.edit_volume(name, |volume| {
-            let pass = volume.standby.as_mut().unwrap().pass.as_mut().unwrap();
-            let progress = pass.progress.get_or_insert_default();
+            let refresh = volume.standby.as_mut().unwrap().refresh.as_mut().unwrap();
+            let progress = refresh.progress.get_or_insert_default();
             progress.set_stage(stage);
             progress.error = if stage == VolumeStage::Failed { "disk full" } else { "" }.into();
         });

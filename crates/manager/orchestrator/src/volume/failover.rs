@@ -16,7 +16,7 @@ use swarm_spec::volume::claim;
 use super::binding::sharing_services;
 use super::planned_absence::{self, PlannedAbsence};
 use super::{set_owner, standby, unavailable_reason};
-use crate::lease::{LEASE_DURATION, is_singleton};
+use crate::lease::{self, is_singleton};
 use crate::orchestrate::clock_skew::timeout_start;
 use crate::pass::Pass;
 use crate::pass::wake::WakeupTime;
@@ -86,7 +86,7 @@ pub fn failed_attempt(volume: &Volume) -> Option<&VolumeOperation> {
     let captured_at = volume.standby.as_ref()?.captured_at.map(UnixTime::from)?;
     let last = volume.history.iter().rfind(|op| op.kind() == VolumeOperationKind::Failover)?;
 
-    // A pass since then has replaced a copy that was missing, corrupt or too old.
+    // A refresh since then has replaced a copy that was missing, corrupt or too old.
     let is_same_copy = last.started_at.map(UnixTime::from) >= Some(captured_at);
     if last.phase() == VolumePhase::Failed && is_same_copy { Some(last) } else { None }
 }
@@ -245,15 +245,16 @@ fn check_automatic(
         return Ok(Duration::ZERO);
     }
 
-    // Passes start only while the node is ready, so a later capture time means that the clock has
-    // changed.
+    // Refreshes start only while the node is ready, so a later capture time means that the clock
+    // has changed.
     let captured_at = standby.captured_at.as_ref().map_or(UnixTime::EPOCH, UnixTime::from);
     if captured_at > down_since {
         return Err(Obstacle::UnknownAge);
     }
 
     // A task on an isolated node keeps writing until its lease expires.
-    let loss = (down_since + LEASE_DURATION).saturating_duration_since(captured_at);
+    let lease_end = down_since + lease::duration_at(pass.view.cluster(), down_since);
+    let loss = lease_end.saturating_duration_since(captured_at);
     if loss > max_loss {
         let limit = duration::format(max_loss);
         return Err(Obstacle::ExceedsMaxLoss { loss: format_loss(loss), limit });

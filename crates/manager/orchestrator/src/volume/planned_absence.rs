@@ -16,7 +16,7 @@ const BOOT_TIMEOUT: Duration = Duration::from_secs(600);
 /// Reason to wait for a node. The message follows the node's name.
 #[derive(Debug, thiserror::Error)]
 pub enum PlannedAbsence {
-    #[error("was shut down, and the last pass did not complete")]
+    #[error("was shut down, and the last refresh did not complete")]
     Shutdown,
     #[error("is being upgraded")]
     Upgrade,
@@ -49,7 +49,7 @@ pub(super) fn find(
         return Some(PlannedAbsence::DaemonStop);
     }
 
-    // A pass that began after the managers' restart shows that the node has survived that event.
+    // A refresh that began after the managers' restart shows that the node has survived that event.
     let captured_at = UnixTime::from(volume.standby.as_ref()?.captured_at?);
     let restarted_at = majority_start_time(pass).filter(|time| *time > captured_at)?;
     let deadline = timeout_start(pass, restarted_at) + BOOT_TIMEOUT;

@@ -1,4 +1,4 @@
-//! Standby copies: the choice of their node, and the start and end of their passes. See
+//! Standby copies: the choice of their node, and the start and end of their refreshes. See
 //! `docs/design/standby.md`.
 
 use std::time::Duration;
@@ -7,8 +7,8 @@ use swarm_api::id::Id;
 use swarm_api::object::Stored;
 use swarm_api::time::{UnixTime, to_proto};
 use swarm_api::{
-    LastPass, Node, NodeAvailability, Service, Standby, Volume, VolumeCondition, VolumeOperation,
-    VolumeOperationKind, VolumeStage,
+    LastRefresh, Node, NodeAvailability, Service, Standby, Volume, VolumeCondition,
+    VolumeOperation, VolumeOperationKind, VolumeStage,
 };
 use swarm_scheduler::matches_placement;
 use swarm_spec::volume::claim;
@@ -22,7 +22,7 @@ use crate::pass::Pass;
 use crate::pass::wake::WakeupTime;
 use crate::slot::bound_copy::replacing_operation;
 
-/// Delays after failed passes, each of which may have frozen the tasks.
+/// Delays after failed refreshes, each of which may have frozen the tasks.
 const RETRY: Backoff = Backoff::new(Duration::from_secs(10), Duration::from_secs(600));
 /// Time for which a standby node is down before another takes its place. It allows for a reboot.
 const REPLACEMENT_DELAY: Duration = Duration::from_secs(600);
@@ -38,13 +38,13 @@ pub(super) fn reconcile(pass: &mut Pass<'_>, volume_id: &Id<Volume>, wakeup: &mu
     }
 
     let mut volume = stored.clone();
-    // A pass from a copy that is missing, reverted or in doubt could overwrite the standby copy
+    // A refresh from a copy that is missing, reverted or in doubt could overwrite the standby copy
     // with older data.
     let is_source_usable = replacing_operation(&volume).is_none()
         && volume.condition() == VolumeCondition::Present
         && unavailable_reason(pass.view, &volume).is_none();
-    reset_last_pass(pass, &mut volume);
-    end_pass(pass, &mut volume, is_source_usable);
+    reset_last_refresh(pass, &mut volume);
+    end_refresh(pass, &mut volume, is_source_usable);
 
     // Unless the current copy is usable, the standby copy may be all that is left. It then stays,
     // whatever the policy and the placement say.
@@ -52,8 +52,8 @@ pub(super) fn reconcile(pass: &mut Pass<'_>, volume_id: &Id<Volume>, wakeup: &mu
         Some(policy) if is_source_usable => {
             clear_failover_obstacle(&mut volume);
             place(pass, &mut volume, wakeup);
-            start_last_pass(pass, &mut volume);
-            schedule_pass(pass, &mut volume, policy, wakeup);
+            start_last_refresh(pass, &mut volume);
+            schedule_refresh(pass, &mut volume, policy, wakeup);
         }
         Some(policy) if policy.has_automatic_failover => {
             failover::start_automatic(pass, &mut volume, policy.max_loss, wakeup);
@@ -63,7 +63,7 @@ pub(super) fn reconcile(pass: &mut Pass<'_>, volume_id: &Id<Volume>, wakeup: &mu
     }
 
     if !is_source_usable {
-        skip_last_pass(pass, &mut volume);
+        skip_last_refresh(pass, &mut volume);
     }
     failover::wake_when_fenced(pass, &volume, wakeup);
     pass.put_volume(volume);
@@ -82,7 +82,7 @@ fn declared_policy(pass: &Pass<'_>, volume: &Volume) -> Option<StandbyPolicy> {
 }
 
 /// Removes the reason why no failover has started, once the volume's node is back. The only other
-/// errors are a failed pass and the lack of a standby node.
+/// errors are a failed refresh and the lack of a standby node.
 fn clear_failover_obstacle(volume: &mut Volume) {
     if let Some(standby) = volume.standby.as_deref_mut()
         && standby.failures == 0
@@ -92,74 +92,81 @@ fn clear_failover_obstacle(volume: &mut Volume) {
     }
 }
 
-/// Forgets the last pass once the volume's node has booted again, because tasks can then write.
-fn reset_last_pass(pass: &Pass<'_>, volume: &mut Volume) {
+/// Forgets the last refresh once the volume's node has booted again, because tasks can then write.
+fn reset_last_refresh(pass: &Pass<'_>, volume: &mut Volume) {
     let has_returned = pass.owner_of(volume).is_some_and(|owner| !owner.is_shutting_down());
     if has_returned && let Some(standby) = volume.standby.as_deref_mut() {
-        standby.set_last_pass(LastPass::NotDue);
+        standby.set_last_refresh(LastRefresh::NotDue);
     }
 }
 
-/// Starts the last pass once a host shutdown has stopped the volume's tasks. It replaces a pass in
-/// progress, which may have read the files before the last write.
-fn start_last_pass(pass: &mut Pass<'_>, volume: &mut Volume) {
-    if !is_last_pass_pending(pass, volume) || !replace::current_users(pass, volume).is_empty() {
+/// Starts the last refresh once a host shutdown has stopped the volume's tasks. It replaces a
+/// refresh in progress, which may have read the files before the last write.
+fn start_last_refresh(pass: &mut Pass<'_>, volume: &mut Volume) {
+    if !is_last_refresh_pending(pass, volume) || !replace::current_users(pass, volume).is_empty() {
         return;
     }
     let Some(standby) = volume.standby.as_deref_mut() else { return };
 
     if pass.node(Id::new(&standby.node_id)).is_some_and(Node::is_ready) {
-        start_pass(pass, standby);
-        standby.set_last_pass(LastPass::Running);
+        start_refresh(pass, standby);
+        standby.set_last_refresh(LastRefresh::Running);
     } else {
-        standby.set_last_pass(LastPass::Failed);
+        standby.set_last_refresh(LastRefresh::Failed);
     }
 }
 
-/// Tells a node that is shutting down not to wait for a last pass.
-fn skip_last_pass(pass: &Pass<'_>, volume: &mut Volume) {
-    if is_last_pass_pending(pass, volume)
+/// Tells a node that is shutting down not to wait for a last refresh.
+fn skip_last_refresh(pass: &Pass<'_>, volume: &mut Volume) {
+    if is_last_refresh_pending(pass, volume)
         && let Some(standby) = volume.standby.as_deref_mut()
     {
-        standby.set_last_pass(LastPass::Failed);
+        standby.set_last_refresh(LastRefresh::Failed);
     }
 }
 
-/// Returns whether the volume's node is shutting down, and the last pass has not started.
-fn is_last_pass_pending(pass: &Pass<'_>, volume: &Volume) -> bool {
+/// Returns whether the volume's node is shutting down, and the last refresh has not started.
+fn is_last_refresh_pending(pass: &Pass<'_>, volume: &Volume) -> bool {
     pass.owner_of(volume).is_some_and(Node::is_shutting_down)
-        && volume.standby.as_ref().is_some_and(|standby| standby.last_pass() == LastPass::NotDue)
+        && volume
+            .standby
+            .as_ref()
+            .is_some_and(|standby| standby.last_refresh() == LastRefresh::NotDue)
 }
 
-/// Records the result of the pass in progress, or drops the pass if it cannot continue.
-fn end_pass(pass: &Pass<'_>, volume: &mut Volume, is_source_usable: bool) {
+/// Records the result of the refresh in progress, or drops the refresh if it cannot continue.
+fn end_refresh(pass: &Pass<'_>, volume: &mut Volume, is_source_usable: bool) {
     let Some(standby) = volume.standby.as_deref_mut() else { return };
-    let Some(operation) = &standby.pass else { return };
+    let Some(operation) = &standby.refresh else { return };
     let is_node_up = pass.node(operation.node_id()).is_some_and(|node| !node.is_down());
     let has_finished = operation.stage() == VolumeStage::Finished;
 
     match &operation.progress {
         Some(progress) if progress.stage() == VolumeStage::Finished => {
-            // The files were captured at some time during the pass. Its start is a lower bound that
-            // does not depend on the clock or the honesty of a node.
+            // The files were captured at some time during the refresh. Its start is a lower bound
+            // that does not depend on the clock or the honesty of a node.
             standby.captured_at = operation.started_at;
             standby.failures = 0;
             standby.error.clear();
         }
         Some(progress) if progress.stage() == VolumeStage::Failed => {
             standby.failures = standby.failures.saturating_add(1);
-            standby.error = format!("the last pass failed: {}", progress.error);
+            standby.error = format!("the last refresh failed: {}", progress.error);
         }
         _ if is_source_usable && is_node_up => return,
-        // The pass has lost one of its nodes. That is no failure, so the next one is not delayed
+        // The refresh has lost one of its nodes. That is no failure, so the next one is not delayed
         // further when the node returns.
         _ => {}
     }
 
-    if standby.last_pass() == LastPass::Running {
-        standby.set_last_pass(if has_finished { LastPass::Succeeded } else { LastPass::Failed });
+    if standby.last_refresh() == LastRefresh::Running {
+        standby.set_last_refresh(if has_finished {
+            LastRefresh::Succeeded
+        } else {
+            LastRefresh::Failed
+        });
     }
-    standby.pass = None;
+    standby.refresh = None;
     standby.attempted_at = Some(pass.now.into());
 }
 
@@ -220,8 +227,8 @@ fn load(pass: &Pass<'_>, node: &Node) -> usize {
     volumes.filter(has_copy).count()
 }
 
-/// Starts a regular pass if one is due and both nodes are ready.
-fn schedule_pass(
+/// Starts a regular refresh if one is due and both nodes are ready.
+fn schedule_refresh(
     pass: &mut Pass<'_>,
     volume: &mut Volume,
     policy: StandbyPolicy,
@@ -233,12 +240,12 @@ fn schedule_pass(
     standby.max_loss = Some(to_proto(policy.max_loss));
 
     let is_node_ready = pass.node(Id::new(&standby.node_id)).is_some_and(Node::is_ready);
-    if standby.pass.is_some() || !is_source_ready || !is_node_ready {
+    if standby.refresh.is_some() || !is_source_ready || !is_node_ready {
         return;
     }
 
-    // The interval counts from the end of a pass, so that slow passes cannot freeze the tasks back
-    // to back.
+    // The interval counts from the end of a refresh, so that slow refreshes cannot freeze the tasks
+    // back to back.
     if let Some(attempted_at) = &standby.attempted_at {
         let delay = match standby.failures {
             0 => policy.interval,
@@ -250,11 +257,11 @@ fn schedule_pass(
         }
     }
 
-    start_pass(pass, standby);
+    start_refresh(pass, standby);
 }
 
-fn start_pass(pass: &mut Pass<'_>, standby: &mut Standby) {
-    standby.pass = Some(VolumeOperation {
+fn start_refresh(pass: &mut Pass<'_>, standby: &mut Standby) {
+    standby.refresh = Some(VolumeOperation {
         id: pass.new_id(),
         kind: VolumeOperationKind::Standby.into(),
         node_id: standby.node_id.clone(),

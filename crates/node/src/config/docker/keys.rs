@@ -5,9 +5,12 @@ use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Result, Value, from_value};
+use swarm_api::runtime::is_external;
 
 /// Reason for a key that has no specific one.
 pub const NO_EQUIVALENT: &str = "swarmd has no equivalent setting";
+/// Reason for a runtime such as `nvidia`.
+const BUILT_IN_RUNTIME: &str = "the built-in runtime has this name, and uses CDI for GPUs";
 /// Socket that Docker listens on by default.
 const DOCKER_SOCKET: &str = "/run/docker.sock";
 
@@ -34,7 +37,7 @@ const LISTS: [(&str, &str); 7] = [
     ("registry-mirrors", "registry-mirror"),
 ];
 /// Keys that are never converted, and the reason.
-const SKIPPED: [(&[&str], &str); 11] = [
+const SKIPPED: [(&[&str], &str); 10] = [
     (
         &["data-root", "graph"],
         "swarmd must not use Docker's directory, which has a different format; to use the same \
@@ -48,10 +51,6 @@ const SKIPPED: [(&[&str], &str); 11] = [
         "docker-api-tcp always uses TLS, with certificates from 'swarmctl client create'",
     ),
     (&["userns-remap"], "user namespaces are set for each service, with --userns"),
-    (
-        &["runtimes", "default-runtime"],
-        "swarmd has one built-in runtime; use CDI for GPUs and other devices",
-    ),
     (
         &["containerd", "containerd-namespace", "containerd-plugins-namespace", "cri-containerd"],
         "swarmd does not use containerd",
@@ -88,6 +87,14 @@ struct Ulimit {
     hard: i64,
 }
 
+#[derive(Deserialize)]
+struct Runtime {
+    #[serde(default)]
+    path: String,
+    #[serde(rename = "runtimeArgs")]
+    args: Option<Strings>,
+}
+
 type Strings = Vec<String>;
 type Map<T> = BTreeMap<String, T>;
 
@@ -121,6 +128,8 @@ pub fn convert(name: &str, value: Value) -> Result<Vec<Outcome>> {
         "default-address-pools" => vec![address_pools(from_value(value)?)],
         "default-network-opts" => vec![network_options(from_value(value)?)],
         "default-ulimits" => vec![ulimits(from_value(value)?)],
+        "runtimes" => runtimes(from_value(value)?),
+        "default-runtime" => vec![default_runtime(&from_value::<String>(value)?)],
         "host-gateway-ips" => host_gateways(from_value(value)?),
         "proxies" => from_value::<Map<String>>(value)?.into_iter().flat_map(proxy).collect(),
         "exec-opts" => {
@@ -154,6 +163,36 @@ fn list(key: &str, values: impl IntoIterator<Item = String>) -> Outcome {
 /// Formats each option as `KEY=VALUE`, preceded by `prefix`.
 fn pairs(prefix: &str, options: Map<String>) -> Strings {
     options.into_iter().map(|(key, value)| format!("{prefix}{key}={value}")).collect()
+}
+
+fn runtimes(runtimes: Map<Runtime>) -> Vec<Outcome> {
+    let mut outcomes = Vec::new();
+    let mut entries = Strings::new();
+
+    for (name, Runtime { path, args }) in runtimes {
+        let words = [vec![path], args.unwrap_or_default()].concat();
+        if !is_external(&name) {
+            outcomes.push(Outcome::Skipped(format!("{name}: {BUILT_IN_RUNTIME}")));
+        } else if words.iter().any(|word| word.is_empty() || word.contains(char::is_whitespace)) {
+            let reason = format!("{name}: a runtime needs a path and arguments without spaces");
+            outcomes.push(Outcome::Skipped(reason));
+        } else {
+            entries.push(format!("{name}={}", words.join(" ")));
+        }
+    }
+
+    if !entries.is_empty() {
+        outcomes.push(list("add-runtime", entries));
+    }
+    outcomes
+}
+
+fn default_runtime(name: &str) -> Outcome {
+    if is_external(name) {
+        setting("default-runtime", name)
+    } else {
+        Outcome::Skipped(BUILT_IN_RUNTIME.into())
+    }
 }
 
 fn log_level(level: &str) -> String {

@@ -1,4 +1,6 @@
 //! Options of Docker's bridge driver.
+//!
+//! In Docker: <https://github.com/moby/moby/blob/v28.5.2/libnetwork/drivers/bridge/labels.go>.
 
 use std::collections::BTreeMap;
 use std::net::{AddrParseError, IpAddr};

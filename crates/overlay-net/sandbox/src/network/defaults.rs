@@ -44,6 +44,16 @@ impl NetworkDefaults {
         pools.iter().flat_map(|pool| pool.base.subnets(pool.size).into_iter().flatten())
     }
 
+    /// Returns whether the settings leave 172.17.0.1 to the host. Users change them if that address
+    /// belongs to another machine, which the host may reach through its default route.
+    pub(crate) fn allows_host_alias(&self) -> bool {
+        let docker_subnet = DOCKER_POOLS[0].base;
+        match self.bridge_address {
+            Some(address) => address.trunc() == docker_subnet,
+            None => self.subnets().next() == Some(docker_subnet),
+        }
+    }
+
     /// Returns the options of the default network.
     pub(crate) fn default_network(&self) -> NetworkOptions {
         let mut options = NetworkOptions {
@@ -104,6 +114,21 @@ fn parse_field<T: FromStr>(text: &str, prefix: &str) -> Option<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn settings_that_avoid_dockers_subnet_disable_host_alias() {
+        let with_bip = |text: &str| NetworkDefaults {
+            bridge_address: Some(text.parse().unwrap()),
+            ..NetworkDefaults::default()
+        };
+        assert!(NetworkDefaults::default().allows_host_alias());
+        assert!(with_bip("172.17.0.1/16").allows_host_alias());
+        assert!(!with_bip("10.200.0.1/16").allows_host_alias());
+
+        let address_pools = vec!["base=10.1.0.0/16,size=24".parse().unwrap()];
+        let with_pool = NetworkDefaults { address_pools, ..NetworkDefaults::default() };
+        assert!(!with_pool.allows_host_alias());
+    }
 
     #[test]
     fn pools_are_divided_in_order() {

@@ -9,7 +9,7 @@ use ipnet::Ipv4Net;
 use netlink_packet_core::{NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, NLM_F_REPLACE, NLM_F_REQUEST};
 use netlink_packet_route::RouteNetlinkMessage;
 use netlink_packet_route::route::{
-    RouteAttribute, RouteMessage, RouteProtocol, RouteScope, RouteType,
+    RouteAddress, RouteAttribute, RouteMessage, RouteProtocol, RouteScope, RouteType,
 };
 use nix::sys::socket::SockProtocol;
 use rtnetlink::RouteMessageBuilder;
@@ -69,6 +69,19 @@ impl Links {
     /// Adds or replaces the route to a prefix.
     pub(crate) async fn set_route(&self, to: Ipv4Net, route: Route) -> Result<()> {
         self.send_route(to, route.message(to)).await
+    }
+
+    /// Adds or replaces a route through `gateway`, on which the host sends from `source`.
+    pub(crate) async fn set_route_from(
+        &self,
+        to: Ipv4Net,
+        gateway: Ipv4Addr,
+        link: u32,
+        source: Ipv4Addr,
+    ) -> Result<()> {
+        let mut message = Route::Via { gateway, link }.message(to);
+        message.attributes.push(RouteAttribute::PrefSource(RouteAddress::Inet(source)));
+        self.send_route(to, message).await
     }
 
     /// Adds an on-link route with the lowest priority. Docker considers only on-link routes when it

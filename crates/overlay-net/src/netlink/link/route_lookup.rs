@@ -27,7 +27,10 @@ pub(crate) struct ResolvedRoute {
 impl Links {
     /// Returns the route that the kernel selects for `to`.
     pub(crate) async fn lookup_route(&self, to: Ipv4Addr) -> Result<ResolvedRoute> {
-        let run = move || lookup(&Socket::open_in_current_ns(SockProtocol::NetlinkRoute)?, to);
+        let run = move || {
+            let socket = Socket::open_in_current_ns(SockProtocol::NetlinkRoute)?;
+            lookup(&socket, Ipv4Addr::UNSPECIFIED, to)
+        };
         self.ns.run(run).await?.context(|| format!("look up route to {to}"))
     }
 
@@ -36,15 +39,24 @@ impl Links {
         &self,
         addresses: Vec<Ipv4Addr>,
     ) -> Result<Vec<(Ipv4Addr, Option<ResolvedRoute>)>> {
+        self.lookup_routes_from(Ipv4Addr::UNSPECIFIED, addresses).await
+    }
+
+    /// Like [`Links::lookup_routes`], for packets from the local address `source`.
+    pub(crate) async fn lookup_routes_from(
+        &self,
+        source: Ipv4Addr,
+        addresses: Vec<Ipv4Addr>,
+    ) -> Result<Vec<(Ipv4Addr, Option<ResolvedRoute>)>> {
         let run = move || -> io::Result<Vec<_>> {
             let socket = Socket::open_in_current_ns(SockProtocol::NetlinkRoute)?;
-            Ok(addresses.into_iter().map(|to| (to, lookup(&socket, to).ok())).collect())
+            Ok(addresses.into_iter().map(|to| (to, lookup(&socket, source, to).ok())).collect())
         };
         self.ns.run(run).await?.context(|| "look up routes".to_owned())
     }
 }
 
-fn lookup(socket: &Socket, to: Ipv4Addr) -> io::Result<ResolvedRoute> {
+fn lookup(socket: &Socket, source: Ipv4Addr, to: Ipv4Addr) -> io::Result<ResolvedRoute> {
     let mut request = Buffer::default();
     request.netlink_message(libc::RTM_GETROUTE, NLM_F_ACK, SINGLE_REQUEST, |body| {
         let mut header = [0; HEADER_LEN];
@@ -52,6 +64,7 @@ fn lookup(socket: &Socket, to: Ipv4Addr) -> io::Result<ResolvedRoute> {
         header[DST_LEN_OFFSET] = IPV4_HOST_PREFIX_LEN;
         body.raw(&header);
         body.attribute(libc::RTA_DST, &to.octets());
+        body.attribute(libc::RTA_SRC, &source.octets());
     });
     socket.send(&request)?;
 

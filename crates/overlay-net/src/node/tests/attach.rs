@@ -52,6 +52,50 @@ async fn connections_survive_attach_and_detach() {
     assert!(matches!(&err, NetError::Invalid(message) if message.contains("8080")), "{err}");
 }
 
+/// Applies the external network 1, the internal network 2 and the ingress network 9.
+async fn apply_with_ingress(cluster: &TestCluster) {
+    cluster.apply(1, &[], |_| {}).await;
+    cluster.apply(2, &[], |table| table.internal = true).await;
+    cluster.apply(9, &[], |table| table.ingress = true).await;
+}
+
+/// Adds the ingress network to a container on the network `net`.
+async fn join_ingress(node: &NodeNet, net: u8, last_octet: u8) {
+    let own = Attachment::new(format!("net{net}"), address(net, last_octet));
+    let ingress = Attachment { dynamic: true, ..Attachment::new("net9", address(9, last_octet)) };
+    node.create_sandbox(&format!("c{last_octet}"), vec![ingress, own], vec![]).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
+async fn joining_the_ingress_network_keeps_the_default_route() {
+    let mut cluster = TestCluster::new(1).await;
+    apply_with_ingress(&cluster).await;
+    serve_echo(&cluster.client, 7).await;
+    serve_tcp(&cluster.client, 80, "world").await;
+    let open = cluster.create_container(0, 1, 10, vec![]).await;
+    let isolated = cluster.create_container(0, 2, 11, vec![]).await;
+    let connect = || TcpStream::connect((underlay_address(99), 7)).unwrap();
+    let stream = open.run(connect).await.unwrap();
+
+    for restarts_first in [false, true] {
+        if restarts_first {
+            cluster.hosts[0].net = NodeNet::open(cluster.hosts[0].config.clone()).await.unwrap();
+            apply_with_ingress(&cluster).await;
+        }
+        let node = &cluster.hosts[0].net;
+        join_ingress(node, 1, 10).await;
+        join_ingress(node, 2, 11).await;
+        let repairs = node.repair().await;
+        assert!(restarts_first || repairs.is_empty(), "{repairs:?}");
+
+        assert_eq!(eth_link_names(&open).await, ["eth0", "eth1"]);
+        let mut stream = stream.try_clone().unwrap();
+        open.run(move || echo_byte(&mut stream)).await.unwrap().unwrap();
+        assert!(request_tcp(&isolated, (underlay_address(99), 80)).await.is_err());
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs root"]
 async fn egress_uses_non_internal_network() {

@@ -70,6 +70,7 @@ impl TestCluster {
                 tunnel_command: vec![],
                 host_netns: Some(cluster.namespaces.path(&name)),
                 manage_firewall: true,
+                fast_path: true,
                 is_cluster_member: false,
             };
             let net = NodeNet::open(config.clone()).await.unwrap();

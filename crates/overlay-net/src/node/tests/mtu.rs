@@ -28,14 +28,17 @@ fn with_peer_mtus(mtus: &'static [u32]) -> impl Fn(&mut NetworkTable) {
 
 /// Sends a datagram with fragmentation disabled and returns whether it was received.
 async fn send_datagram(from: &NetNs, to: &NetNs, address: Ipv6Addr, size: usize) -> bool {
-    let bind = || UdpSocket::bind("[::]:7777").unwrap();
+    // A fixed port may still be bound by the previous call's socket, if another test has spawned a
+    // process that has not called `exec` yet.
+    let bind = || UdpSocket::bind("[::]:0").unwrap();
     let receiver = to.run(bind).await.unwrap();
+    let port = receiver.local_addr().unwrap().port();
     receiver.set_read_timeout(Some(std::time::Duration::from_millis(500))).unwrap();
     let sent: io::Result<()> = from
         .run(move || {
             let socket = UdpSocket::bind("[::]:0")?;
             setsockopt(&socket, sockopt::Ipv6DontFrag, &true)?;
-            socket.send_to(&vec![7; size], (address, 7777)).map(drop)
+            socket.send_to(&vec![7; size], (address, port)).map(drop)
         })
         .await
         .unwrap();

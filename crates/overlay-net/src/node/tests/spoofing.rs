@@ -15,7 +15,7 @@ const DELIVERY_TIMEOUT: Duration = Duration::from_millis(300);
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Sends a spoofed frame to container 10.0.1.20 on host 1 that appears to originate from host 0.
-async fn send_spoofed(from: &NetNs, destination: Ipv4Addr) {
+pub(super) async fn send_spoofed(from: &NetNs, destination: Ipv4Addr) {
     let source = SocketAddrV4::new(node_address(1, 0), PORT);
     let node = SocketAddrV4::new(node_address(1, 1), PORT);
     let mut frame = spoof::frame(4097, source, node, b"forged");

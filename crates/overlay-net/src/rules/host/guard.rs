@@ -12,7 +12,7 @@ use crate::naming::UPLINK_PREFIX;
 use crate::netfilter::batch::{Batch, Element, ElementData, Hook, IPV4_ADDR, VNI};
 use crate::netfilter::rule::Rule;
 use crate::rules::address_elements;
-use crate::uplink;
+use crate::{host_alias, uplink};
 
 /// Set of the other nodes' data-path addresses.
 const NODES_SET: &str = "nodes";
@@ -22,6 +22,8 @@ const UNCONFIRMED_SET: &str = "unconfirmed-nodes";
 const UNENCRYPTED_VNIS_SET: &str = "unencrypted-networks";
 /// Chain that checks the VXLAN frames for this node's data-path address.
 const INCOMING_FRAMES_CHAIN: &str = "incoming-frames";
+/// Chain that checks the packets for 172.17.0.1.
+const HOST_ALIAS_CHAIN: &str = "host-alias";
 
 /// Runs before conntrack and after defragmentation, which conntrack registers at priority -400.
 const PREROUTING: Hook =
@@ -60,6 +62,29 @@ pub(super) fn add_filter_chains(batch: &mut Batch, data_path: Option<&DataPath>)
     }
 
     add_forward_chain(batch);
+}
+
+/// Keeps other machines from the [`host_alias`]. Linux accepts a packet for any of its addresses on
+/// any link, whatever the scope of the address. Must follow [`add_filter_chains`].
+pub(super) fn add_host_alias_chain(batch: &mut Batch, lan_bridges: &BTreeSet<String>) {
+    batch.add_chain(HOST_ALIAS_CHAIN);
+    for bridge in lan_bridges {
+        batch.add_rule(HOST_ALIAS_CHAIN, &Rule::new().iifname(bridge).drop());
+    }
+
+    let local_senders = [
+        Rule::new().iifname_prefix(UPLINK_PREFIX),
+        Rule::new().iifname("lo"),
+        // The other bridges have only guests, such as Docker's containers.
+        Rule::new().iifkind("bridge"),
+    ];
+    for rule in local_senders {
+        batch.add_rule(HOST_ALIAS_CHAIN, &rule.leave_chain());
+    }
+    batch.add_rule(HOST_ALIAS_CHAIN, &Rule::new().drop());
+
+    let to_alias = Rule::new().daddr_in_subnet(host_alias::ADDRESS.into());
+    batch.add_rule("guard", &to_alias.jump(HOST_ALIAS_CHAIN));
 }
 
 /// IPv6 equivalent of [`add_filter_chains`]. Unencrypted networks do not use IPv6.

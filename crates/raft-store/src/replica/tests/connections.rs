@@ -41,3 +41,21 @@ async fn blocked_path_between_followers_is_reported_and_blocked_leader_hands_ove
         cluster.stop(replica).await;
     }
 }
+
+/// This is the state of a leader that has run out of file descriptors.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leader_that_cannot_open_connections_hands_over() {
+    let cluster = TestCluster::new();
+    let group = cluster.start_group(3).await;
+
+    *cluster.network.firewalled.lock() = [(1, 2), (1, 3)].into();
+    let deadline = Instant::now() + Duration::from_secs(90);
+    while !group[1..].iter().any(|replica| replica.consensus().unwrap().leadership().is_leader) {
+        assert!(Instant::now() < deadline, "the leader has not handed over");
+        sleep(Duration::from_millis(50)).await;
+    }
+
+    for replica in &group {
+        cluster.stop(replica).await;
+    }
+}

@@ -24,6 +24,23 @@ fn tasks_share_the_gpus_of_the_nodes_that_have_them() {
 }
 
 #[test]
+fn task_runs_only_on_nodes_that_have_its_runtime() {
+    let mut with_gvisor = node("b");
+    let engine = with_gvisor.description.as_mut().unwrap().engine.get_or_insert_default();
+    engine.runtimes = vec!["runsc".into()];
+    let mut cluster = cluster([node("a"), with_gvisor]);
+    let spec = |runtime: &str| {
+        let container = ContainerSpec { runtime: runtime.into(), ..ContainerSpec::default() };
+        TaskSpec { container: Some(container), ..TaskSpec::default() }
+    };
+
+    assert_eq!(schedule_tasks(&mut cluster, &spec("runsc"), &[], 2), ["b", "b"]);
+    let missing = "no suitable node (runtime not registered on 2 nodes)";
+    assert_eq!(schedule_tasks(&mut cluster, &spec("kata"), &[], 1), [missing]);
+    assert_eq!(schedule_tasks(&mut cluster, &spec("runc"), &[], 1), ["a"]);
+}
+
+#[test]
 fn task_follows_the_service_that_it_joins() {
     let mut cluster = cluster([node("a"), node("b")]);
     let spec = spec_with(HostAccess { network_service: "vpn".into(), ..HostAccess::default() });

@@ -1,25 +1,22 @@
-//! TLS for browsers. A browser presents no client certificate; instead, the web UI signs a message
-//! with the user's key.
+//! TLS for browsers. A browser presents no client certificate: its user signs in to the web UI.
 
 use std::io;
 use std::sync::Arc;
 
-use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED, UnparsedPublicKey};
 use rustls::ServerConfig;
 use rustls::client::verify_server_name;
-use rustls::server::ParsedCertificate;
+use rustls::server::{Acceptor, ParsedCertificate};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::TLS13;
-use rustls_pki_types::pem::PemObject;
-use rustls_pki_types::{CertificateDer, ServerName};
+use rustls_pki_types::ServerName;
+use swarm_api::Certificate;
 use tokio::net::TcpStream;
-use tokio_rustls::TlsAcceptor;
+use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
-use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::{ApiTls, HTTP_1, malformed_server_certificate};
 use crate::CaError;
-use crate::digest::der_digest;
+use crate::identity::certified_key;
 use crate::trust::provider;
 
 /// Builds a server configuration without client authentication. Only HTTP/1.1 is offered, because
@@ -44,52 +41,24 @@ impl ApiTls {
         }
     }
 
-    /// Performs the server side of the TLS handshake with a browser.
-    pub async fn accept_browser(&self, tcp: TcpStream) -> io::Result<TlsStream<TcpStream>> {
-        TlsAcceptor::from(self.browser_config.clone()).accept(tcp).await
-    }
-}
+    /// Performs the server side of the TLS handshake with a browser. A browser that asks for the
+    /// host of `site` gets that certificate, and any other gets the node's.
+    pub async fn accept_browser(
+        &self,
+        tcp: TcpStream,
+        site: Option<&Certificate>,
+    ) -> io::Result<TlsStream<TcpStream>> {
+        let handshake = LazyConfigAcceptor::new(Acceptor::default(), tcp).await?;
+        let site = site.filter(|site| handshake.client_hello().server_name() == Some(site.host()));
 
-/// Verifies that `signature` over `message` was created with the certificate's key, and returns the
-/// certificate digest.
-pub fn verify_signature(
-    certificate_pem: &str,
-    message: &[u8],
-    signature: &[u8],
-) -> Result<String, CaError> {
-    const CONTEXT: &str = "client certificate";
-    let der = CertificateDer::from_pem_slice(certificate_pem.as_bytes())
-        .map_err(|e| CaError::malformed(CONTEXT, e))?;
-    let (_, parsed) =
-        X509Certificate::from_der(&der).map_err(|e| CaError::malformed(CONTEXT, e))?;
-
-    let key = &parsed.public_key().subject_public_key.data;
-    UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, key)
-        .verify(message, signature)
-        .map_err(|_| CaError::malformed(CONTEXT, "signature verification failed"))?;
-    Ok(der_digest(&der))
-}
-
-#[cfg(test)]
-mod tests {
-    use aws_lc_rs::rand::SystemRandom;
-    use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair};
-    use rcgen::{CertificateParams, KeyPair};
-
-    use super::*;
-    use crate::pem_digest;
-
-    #[test]
-    fn rejects_signature_from_other_key() {
-        let [owner, other] = [(); 2].map(|()| KeyPair::generate().unwrap());
-        let certificate = CertificateParams::default().self_signed(&owner).unwrap().pem();
-        let sign = |key: &KeyPair| {
-            let kind = &ECDSA_P256_SHA256_FIXED_SIGNING;
-            let key = EcdsaKeyPair::from_pkcs8(kind, &key.serialize_der()).unwrap();
-            key.sign(&SystemRandom::new(), b"now").unwrap()
+        let server_config = match site.and_then(|site| site.current.as_ref()) {
+            Some(issued) => {
+                let key = certified_key(&issued.chain_pem, &issued.key_pem);
+                let site_config = key.and_then(|key| config(Arc::new(key)));
+                Arc::new(site_config.map_err(io::Error::other)?)
+            }
+            None => self.browser_config.clone(),
         };
-        let verify = |signature: &[u8]| verify_signature(&certificate, b"now", signature).ok();
-        assert_eq!(verify(sign(&owner).as_ref()), pem_digest(&certificate).ok());
-        assert_eq!(verify(sign(&other).as_ref()), None);
+        handshake.into_stream(server_config).await
     }
 }

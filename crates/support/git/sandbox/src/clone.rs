@@ -57,7 +57,10 @@ fn clone(request: &CloneRequest) -> Result<(), SourceError> {
     };
     git.run(&["checkout", "-q", "FETCH_HEAD"], ErrorKind::InvalidContent)?;
 
-    if Path::new(".gitmodules").is_file() {
+    let ids = git.run(&["rev-parse", "HEAD", "FETCH_HEAD"], ErrorKind::InvalidContent)?;
+    check_checksum(&String::from_utf8_lossy(&ids), &request.checksum)?;
+
+    if !request.skip_submodules && Path::new(".gitmodules").is_file() {
         let update = ["submodule", "-q", "update", "--init", "--recursive", "--depth=1"];
         git.run(&update, ErrorKind::Unavailable)?;
     }
@@ -66,6 +69,17 @@ fn clone(request: &CloneRequest) -> Result<(), SourceError> {
         fs::remove_dir_all(".git").map_err(|error| SourceError::internal("remove .git", error))?;
     }
     Ok(())
+}
+
+/// Fails unless a line of `ids`, the first of which is the commit, starts with `checksum`.
+fn check_checksum(ids: &str, checksum: &str) -> Result<(), SourceError> {
+    if ids.lines().any(|id| id.starts_with(checksum)) {
+        return Ok(());
+    }
+
+    let commit = ids.lines().next().unwrap_or_default();
+    let message = format!("expected checksum to match {checksum}, got {commit}");
+    Err(SourceError::new(ErrorKind::InvalidContent, message))
 }
 
 fn chown_to_root(root: PathBuf) -> io::Result<()> {

@@ -33,6 +33,7 @@ const EXPIRY_WARNING: Duration = Duration::from_secs(14 * 24 * 60 * 60);
 pub async fn list(context: Context) -> Panel {
     let response = call!(context.client, get_cluster, GetClusterRequest {})?;
     let mut clients = response.cluster.unwrap_or_default().api_clients;
+    clients.retain(ApiClient::is_listed);
     clients.sort_by(|a, b| natural_cmp(&a.name, &b.name));
 
     let own_id = response.caller.unwrap_or_default().id;
@@ -172,7 +173,8 @@ pub async fn create(context: Context, Form(form): Form<CreateForm>) -> Result<St
     serde_json::to_string(&files).map_err(|error| HttpError::invalid(error.to_string()))
 }
 
-fn split_list(text: &str) -> Vec<String> {
+/// Splits a list at commas and spaces.
+pub fn split_list(text: &str) -> Vec<String> {
     text.split([',', ' ']).filter(|item| !item.is_empty()).map(str::to_owned).collect()
 }
 

@@ -73,11 +73,16 @@ async fn list(client: &Client, reference: String) -> Result<Vec<Problem>, CallEr
 }
 
 fn item(problem: &Problem, log_lines: &[String]) -> Markup {
+    let object = problem.object.as_ref();
+    let service = object.filter(|object| object.kind == "service" && !object.id.is_empty());
     html! {
         li.problem {
             p { b { (subject(problem)) } ": " (problem.cause) }
             @if !log_lines.is_empty() { pre { (log_lines.join("\n")) } }
             p { span.muted { "Remedy: " } (problem.remedy) }
+            @if let Some(service) = service {
+                p { a href={ "/service/" (service.name) "/logs" } { "Show the logs" } }
+            }
         }
     }
 }

@@ -12,9 +12,10 @@ use swarm_rpc::{
     RestoreVolumeRequest, VolumeSummary,
 };
 
+use super::backup_target;
 use super::context::{Context, Panel};
 use super::control::{FormButton, field, may_access_volume, optional_field};
-use super::table::{ACTIONS, ago, empty, link, section, table, text};
+use super::table::{ACTIONS, ago, link, section, table, text};
 use crate::server::error::HttpError;
 use crate::server::fragment_response;
 use crate::view::format::{format_size, time_element};
@@ -25,16 +26,11 @@ pub async fn targets(context: &Context) -> Result<Vec<BackupTarget>, HttpError> 
     Ok(cluster.unwrap_or_default().backup_targets)
 }
 
-fn no_targets() -> Markup {
-    let message = "Backups require a target: an S3 bucket or a directory. An admin creates one:";
-    empty(message, "swarmctl backup-target create nas /mnt/backups")
-}
-
 /// Renders the backup status of the managed volumes, and the targets.
 pub async fn overview(context: Context) -> Panel {
     let targets = targets(&context).await?;
     if targets.is_empty() {
-        return Ok(fragment_response(no_targets()));
+        return Ok(fragment_response(backup_target::introduction(&context.permissions)));
     }
 
     let mut volumes = call!(context.client, list_volumes, ListVolumesRequest::default())?.volumes;
@@ -48,12 +44,16 @@ pub async fn overview(context: Context) -> Panel {
     let headers = ["Volume", "Status", "Last backup", "Size", "Target", "Next backup", ACTIONS];
     Ok(fragment_response(html! {
         @if volumes.is_empty() {
-            (empty("No managed volumes yet. To back up a volume:", "swarmctl volume backup VOLUME"))
+            div.empty {
+                h2 { "No backups yet" }
+                p { "Open a " a href="/volumes" { "volume" } " and select " b { "Back up now" } "." }
+            }
         } @else { (table(headers, rows)) }
         (section("Targets", &table(
             ["Target", "Location", "Last cluster snapshot"],
             targets.iter().map(target_row),
         )))
+        @if context.permissions.is_admin() { div.actions { (backup_target::create_button("")) } }
         @if context.permissions.may_operate() {
             (section("Removed volumes", &html! {
                 form.actions data-open="/volume/" {
@@ -143,7 +143,6 @@ pub async fn list(context: Context, Path(name): Path<String>) -> Panel {
     let lists = join_all(requests).await;
 
     Ok(fragment_response(html! {
-        @if targets.is_empty() { (section("Backups", &no_targets())) }
         @for (target, backups) in targets.iter().zip(&lists) {
             (section(&format!("Backups in {}", target.name), &match backups {
                 Ok(backups) => backup_table(&name, &target.name, backups),
@@ -168,8 +167,7 @@ async fn read_backups(
 
 fn backup_table(volume: &str, target: &str, backups: &[Backup]) -> Markup {
     if backups.is_empty() {
-        let command = format!("swarmctl volume backup --target {target} {volume}");
-        return empty("No backups yet. To create one:", &command);
+        return html! { p.muted { "No backups yet." } };
     }
 
     let rows = backups.iter().rev().map(|backup| {

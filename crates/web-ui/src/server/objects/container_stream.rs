@@ -3,33 +3,25 @@
 use axum::extract::{Extension, Path, Query, State, WebSocketUpgrade};
 use axum::http::HeaderMap;
 use axum::response::Response;
-use serde::Deserialize;
 use swarm_client::engine::Engine;
 
 use super::context::{Context, READ_TIMEOUT};
+use crate::logs::{LogFilter, follow_container};
 use crate::server::error::HttpError;
 use crate::server::{Server, last_event_id, sse_response};
 use crate::session::User;
 use crate::terminal::ContainerRef;
-
-/// Query of a log stream.
-#[derive(Deserialize)]
-pub struct LogQuery {
-    /// Timestamp of the last received line, when reconnecting.
-    after: Option<i64>,
-}
 
 /// Streams the log of a container as events.
 pub async fn logs(
     context: Context,
     Extension(user): Extension<User>,
     Path((node_id, name)): Path<(String, String)>,
-    Query(query): Query<LogQuery>,
+    Query(filter): Query<LogFilter>,
     headers: HeaderMap,
 ) -> Result<Response, HttpError> {
-    let after = last_event_id(&headers).and_then(|id| id.parse().ok()).or(query.after);
-    let name = name.as_str();
-    let request = |engine: Engine| crate::logs::follow_container(engine, name.to_owned(), after);
+    let filter = filter.resume(last_event_id(&headers));
+    let request = |engine: Engine| follow_container(engine, name.clone(), filter.clone());
     Ok(sse_response(user, context.query_node(&node_id, READ_TIMEOUT, request).await?))
 }
 

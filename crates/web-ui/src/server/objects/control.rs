@@ -148,7 +148,7 @@ pub fn may_access_volume(permissions: &Permissions, cluster: &ClusterState, name
 
 /// Returns the stack that the name of a volume belongs to. If both `shop` and `shop_eu` are
 /// known, `shop_eu_data` belongs to the longer one. Without a known stack, the name ends at `_`.
-fn owning_stack<'a>(
+pub fn owning_stack<'a>(
     permissions: &'a Permissions,
     cluster: &'a ClusterState,
     volume: &'a str,

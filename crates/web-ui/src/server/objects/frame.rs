@@ -54,7 +54,9 @@ pub const PAGES: [Page; 21] = [
 
 /// Returns whether `path` belongs to a frame.
 pub fn is_page(path: &str) -> bool {
-    path == "/search" || PAGES.iter().any(|page| matches_route(page.route, path))
+    path == "/search"
+        || page::service::parse_tab(path).is_some()
+        || PAGES.iter().any(|page| matches_route(page.route, path))
 }
 
 /// Returns whether `path` matches `route`, in which `{name}` stands for one segment.
@@ -126,13 +128,13 @@ fn assets(noun: &str, has_streams: bool) -> (&'static [&'static str], &'static [
     if has_streams {
         return (
             &["objects.js", "xterm.js", "xterm-fit.js", "logs.js", "terminal.js"],
-            &["objects.css", "xterm.css"],
+            &["xterm.css"],
         );
     }
 
     match noun {
-        "clients" => (&["objects.js", "credentials.js"], &["objects.css"]),
-        _ => (&["objects.js"], &["objects.css"]),
+        "clients" => (&["objects.js", "credentials.js"], &[]),
+        _ => (&["objects.js"], &[]),
     }
 }
 
@@ -145,9 +147,6 @@ fn extra_panels(noun: &str, params: &[&str], has_streams: bool) -> Markup {
         },
         "trust" => html! {
             div.object-panel data-load="/panel/trust/violations" data-interval="60" {}
-        },
-        "volume" => html! {
-            div.object-panel #backups data-once data-load=(path(&["panel", "backups", "volume"])) {}
         },
         "container" if has_streams => html! {
             (page::terminal_panel(&path(&["terminal", "container"])))
@@ -191,10 +190,11 @@ mod tests {
 
     #[test]
     fn only_frames_are_loaded_without_page_key() {
-        for path in ["/secrets", "/config/app", "/container/n1/db", "/search"] {
+        for path in ["/secrets", "/config/app", "/container/n1/db", "/service/web/logs"] {
             assert!(is_page(path), "{path}");
         }
-        for path in ["/panel/config/app", "/log/container/n1/db", "/config/app/x", "/config"] {
+        for path in ["/panel/config/app", "/log/container/n1/db", "/config/app/x", "/service/web/x"]
+        {
             assert!(!is_page(path), "{path}");
         }
     }

@@ -16,6 +16,7 @@ use crate::cluster::service_summary::ServiceSummary;
 use crate::cluster::{ClusterState, stack_name};
 use crate::server::error::HttpError;
 use crate::server::fragment_response;
+use crate::view::address;
 
 const HEADERS: [&str; 9] = [
     "Route",
@@ -139,7 +140,10 @@ fn row(
 
     [
         html! {
-            (route.name())
+            @match address::route_url(cluster, route) {
+                Some(url) => (address::link(&url, &route.name().to_string())),
+                None => (route.name()),
+            }
             @for name in route.headers.keys() { " " span.muted { "by header " (name) } }
             @if let Some(reason) = route.disabled_reason() {
                 br; span.danger { "disabled: " (reason) }

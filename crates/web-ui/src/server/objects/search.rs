@@ -94,7 +94,7 @@ pub async fn cluster_objects(context: Context, Query(query): Query<SearchQuery>)
     search_files::<Configs>(&context, &mut matches).await?;
 
     let cluster = call!(context.client, get_cluster, GetClusterRequest {})?.cluster;
-    for client in cluster.unwrap_or_default().api_clients {
+    for client in cluster.unwrap_or_default().api_clients.into_iter().filter(|c| c.is_listed()) {
         let link = html! { a href={ "/clients?q=" (client.name) } { (client.name) } };
         matches.add("client", &[&client.name], &client.id, || [link, text(client.role().as_str())]);
     }

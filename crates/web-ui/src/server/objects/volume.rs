@@ -3,20 +3,24 @@
 
 use axum::extract::{Form, Path, Query};
 use maud::{Markup, html};
-use swarm_api::{Volume, VolumePhase};
+use swarm_api::{BackupTarget, Volume, VolumePhase};
 use swarm_client::call;
-use swarm_client::engine::Engine;
+use swarm_client::engine::{Engine, api_path};
 use swarm_client::volume::phase_name;
 use swarm_rpc::{
     CancelVolumeOperationRequest, ListVolumesRequest, MoveVolumeRequest, RemoveVolumeRequest,
     VolumeSummary,
 };
 
-use super::backup;
 use super::context::{ACTION_TIMEOUT, Context, Panel, Target};
-use super::control::{ConfirmButton, FormButton, action_url, field, may_access_volume};
-use super::table::{ago, link, missing, node_link, properties, section, table, text, used_by};
-use crate::cluster::ClusterState;
+use super::control::{
+    ConfirmButton, FormButton, action_url, field, may_access_volume, owning_stack,
+};
+use super::table::{
+    ago, empty, link, missing, node_link, properties, section, table, text, used_by,
+};
+use super::{backup, backup_target};
+use crate::cluster::{ClusterState, stack_name};
 use crate::server::error::HttpError;
 use crate::server::fragment_response;
 use crate::view::format::{format_size, time_element};
@@ -29,33 +33,83 @@ pub async fn details(context: Context, Path(name): Path<String>) -> Panel {
     let targets = backup::targets(&context).await?;
 
     let cluster = context.cluster();
-    let may_access = may_access_volume(&context.permissions, &cluster, &name);
-    let is_only_copy = summaries.len() == 1;
-
     Ok(fragment_response(html! {
         @if summaries.is_empty() { (missing("volume", &name)) }
         @for summary in &summaries {
-            // A move or a backup turns the only copy of a local volume into a managed volume.
-            @let is_manageable =
-                summary.volume.is_some() || (is_only_copy && summary.driver == "local");
-            div.overview {
-                (overview(&cluster, summary))
-                div.actions {
-                    @if may_access && is_manageable && is_idle(summary) {
-                        (backup::create_button(summary, &targets))
-                        (move_button(&cluster, summary))
-                    }
-                    @if may_access && !is_idle(summary) { (cancel_button(&name)) }
-                    @if context.permissions.is_admin() || (may_access && summary.volume.is_some()) {
-                        (remove_button(summary))
-                    }
-                }
-            }
+            div.overview { (controls(&context, &cluster, summary, &summaries, &targets)) }
         }
+        @if targets.is_empty() { (backup_target::introduction(&context.permissions)) }
+        @else { (backups_panel(&name, summaries.iter().find_map(|summary| summary.volume.as_ref()))) }
         @for volume in summaries.iter().flat_map(|summary| &summary.volume) {
             (history(&cluster, volume))
         }
     }))
+}
+
+/// Renders the volumes that the services of a stack use or that are named after the stack, each
+/// with its backups.
+pub async fn of_stack(context: Context, Path(stack): Path<String>) -> Panel {
+    let summaries = call!(context.client, list_volumes, ListVolumesRequest::default())?.volumes;
+    let targets = backup::targets(&context).await?;
+
+    let cluster = context.cluster();
+    let is_in_stack = |name: &String| cluster.service(name).map(stack_name) == Some(&stack);
+    let mut own: Vec<&VolumeSummary> = summaries.iter().collect();
+    own.retain(|summary| {
+        summary.services.iter().any(is_in_stack)
+            || owning_stack(&context.permissions, &cluster, &summary.name) == Some(&stack)
+    });
+
+    let hint = "This stack has no volumes. To keep the data of a service, add a named volume:";
+    let example = "services:\n  db:\n    volumes: [data:/var/lib/mysql]\nvolumes:\n  data:";
+    Ok(fragment_response(html! {
+        @if own.is_empty() { (empty(hint, example)) }
+        @else if targets.is_empty() { (backup_target::introduction(&context.permissions)) }
+        @for summary in own {
+            section.panel #{ "volume-" (summary.node_id) "-" (summary.name) } {
+                h2 { (link("volume", &summary.name)) }
+                div.overview { (controls(&context, &cluster, summary, &summaries, &targets)) }
+                @if !targets.is_empty() { (backups_panel(&summary.name, summary.volume.as_ref())) }
+            }
+        }
+    }))
+}
+
+/// Renders the panel that lists the backups of a volume. Listing reads the repositories, so the
+/// panel is reloaded only when its URL changes, which is after a new backup.
+fn backups_panel(name: &str, volume: Option<&Volume>) -> Markup {
+    let last = volume.and_then(|volume| volume.backup.as_ref()?.last.as_ref());
+    let query = [("last", last.map_or("", |backup| &backup.id))];
+    let url = api_path(&["panel", "backups", "volume", name], &query);
+    html! { div.object-panel.backups #{ "backups-" (name) } data-once data-load=(url) {} }
+}
+
+/// Renders the state and the buttons of `summary`, which is one of `summaries`.
+fn controls(
+    context: &Context,
+    cluster: &ClusterState,
+    summary: &VolumeSummary,
+    summaries: &[VolumeSummary],
+    targets: &[BackupTarget],
+) -> Markup {
+    let may_access = may_access_volume(&context.permissions, cluster, &summary.name);
+    // A move or a backup turns the only copy of a local volume into a managed volume.
+    let is_only_copy = summaries.iter().filter(|other| other.name == summary.name).count() == 1;
+    let is_manageable = summary.volume.is_some() || (is_only_copy && summary.driver == "local");
+
+    html! {
+        (overview(cluster, summary))
+        div.actions {
+            @if may_access && is_manageable && is_idle(summary) {
+                (backup::create_button(summary, targets))
+                (move_button(cluster, summary))
+            }
+            @if may_access && !is_idle(summary) { (cancel_button(&summary.name)) }
+            @if context.permissions.is_admin() || (may_access && summary.volume.is_some()) {
+                (remove_button(summary))
+            }
+        }
+    }
 }
 
 fn is_idle(summary: &VolumeSummary) -> bool {
@@ -73,7 +127,7 @@ fn overview(cluster: &ClusterState, summary: &VolumeSummary) -> Markup {
     };
 
     html! {
-        div data-last-backup=(last.id) { (status(cluster, summary, volume)) }
+        div.status-line { (status(cluster, summary, volume)) }
         (properties([
             ("Node", node),
             ("Size", text(&format_size(summary.size_bytes))),

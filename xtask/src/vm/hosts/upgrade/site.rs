@@ -1,4 +1,4 @@
-//! A download site on the external server, with three signed releases of the binaries under test.
+//! A download site on the external server, with four signed releases of the binaries under test.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -17,6 +17,8 @@ pub struct Site {
     root: PathBuf,
     /// The version of the binaries under test.
     pub old_version: String,
+    /// The next patch release.
+    pub patch_version: String,
     /// The next minor version.
     pub new_version: String,
     /// A patch release of the new version, whose daemon exits at startup.
@@ -29,6 +31,7 @@ impl Site {
         let site = Self {
             root: cluster.network.directory.join("www"),
             old_version: env!("CARGO_PKG_VERSION").to_owned(),
+            patch_version: next_version::patch_number()?,
             new_version: next_version::number(0)?,
             crashing_version: next_version::number(1)?,
         };
@@ -42,7 +45,11 @@ impl Site {
         site.add_release(&site.old_version, &bin_dir, &keys)?;
 
         let bin_dir = release::collect(Architecture::host()?, new_bin_dir, &swarmctl, &scratch)?;
-        next_version::stamp(&bin_dir)?;
+        next_version::stamp(&bin_dir, &site.patch_version)?;
+        site.add_release(&site.patch_version, &bin_dir, &keys)?;
+
+        let bin_dir = release::collect(Architecture::host()?, new_bin_dir, &swarmctl, &scratch)?;
+        next_version::stamp(&bin_dir, &site.new_version)?;
         site.add_release(&site.new_version, &bin_dir, &keys)?;
 
         fs::remove_file(bin_dir.join("swarmd"))?;

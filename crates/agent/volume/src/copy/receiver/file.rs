@@ -63,7 +63,7 @@ impl QueuedFile {
         Ok(hashes)
     }
 
-    /// Writes an extent, and starts the writeback of long runs so that the sync after the pass is
+    /// Writes an extent, and starts the writeback of long runs so that the sync after the round is
     /// short.
     pub fn write(&mut self, extent: Extent, data: &[u8]) -> Result<()> {
         self.file.write_all_at(data, extent.start).context("write", &self.path)?;
@@ -71,7 +71,7 @@ impl QueuedFile {
         let start = if self.dirty.end == extent.start { self.dirty.start } else { extent.start };
         self.dirty = Extent { start, end: extent.end };
         if self.dirty.size() >= WRITEBACK_SIZE {
-            // This evicts only clean pages, so the next pass still finds the data in the page
+            // This evicts only clean pages, so the next round still finds the data in the page
             // cache.
             let len = NonZeroU64::new(self.dirty.size());
             rustix::fs::fadvise(&self.file, start, len, Advice::DontNeed)

@@ -6,14 +6,14 @@ use crate::control::Control;
 use crate::copy::walk::PAGE_SIZE;
 use crate::job::Event;
 
-/// Minimum time between events during a pass.
+/// Minimum time between events during a round.
 const REPORT_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Share of the source that one pass has copied or compared. The reported value never decreases.
+/// Share of the source that one round has copied or compared. The reported value never decreases.
 pub struct Progress<'a> {
     control: &'a Control,
     total_bytes: u64,
-    pass_bytes: u64,
+    round_bytes: u64,
     reported_bytes: u64,
     reported_at: Instant,
 }
@@ -22,23 +22,29 @@ impl<'a> Progress<'a> {
     /// Reports the total.
     pub fn start(control: &'a Control, total_bytes: u64) -> Self {
         control.emit(&Event::Progress { done_bytes: 0, total_bytes });
-        Self { control, total_bytes, pass_bytes: 0, reported_bytes: 0, reported_at: Instant::now() }
+        Self {
+            control,
+            total_bytes,
+            round_bytes: 0,
+            reported_bytes: 0,
+            reported_at: Instant::now(),
+        }
     }
 
-    /// Starts a new pass.
+    /// Starts a new round.
     pub fn restart(&mut self) {
-        self.pass_bytes = 0;
+        self.round_bytes = 0;
     }
 
     /// Records file contents that were copied or compared.
     pub fn advance(&mut self, bytes: u64) {
-        self.pass_bytes = self.pass_bytes.saturating_add(bytes.next_multiple_of(PAGE_SIZE));
+        self.round_bytes = self.round_bytes.saturating_add(bytes.next_multiple_of(PAGE_SIZE));
         if self.reported_at.elapsed() >= REPORT_INTERVAL {
-            self.report(self.pass_bytes.min(self.total_bytes));
+            self.report(self.round_bytes.min(self.total_bytes));
         }
     }
 
-    /// Records the end of a pass.
+    /// Records the end of a round.
     pub fn complete(&mut self) {
         self.report(self.total_bytes);
     }

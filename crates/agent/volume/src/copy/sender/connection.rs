@@ -1,4 +1,4 @@
-//! The sender's end of the stream, with the bandwidth limit and the cancellation of live passes.
+//! The sender's end of the stream, with the bandwidth limit and the cancellation of live rounds.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use crate::control::Control;
 use crate::copy::error::{Error, Result};
 use crate::copy::protocol::{
-    Data, Extent, FILE_WINDOW, MAX_RESPONSE_LEN, Pass, Request, RequestFrame, Response,
-    ResponseFrame, Status,
+    Data, Extent, FILE_WINDOW, MAX_RESPONSE_LEN, Request, RequestFrame, Response, ResponseFrame,
+    Round, Status,
 };
 use crate::copy::{block, stream};
 
@@ -64,23 +64,23 @@ impl Connection {
         self.is_live = is_live;
     }
 
-    /// Starts a pass, and discards the responses that belong to a canceled one.
-    pub fn begin(&mut self, pass: Pass) -> Result<()> {
-        self.send(Request::Begin(pass))?;
+    /// Starts a round, and discards the responses that belong to a canceled one.
+    pub fn begin(&mut self, round: Round) -> Result<()> {
+        self.send(Request::Begin(round))?;
         self.statuses.clear();
 
         for _ in 0..RESPONSE_QUEUE_LEN {
-            if self.receive()? == Response::Started(pass.number) {
+            if self.receive()? == Response::Started(round.number) {
                 return Ok(());
             }
         }
         Err(UNEXPECTED)
     }
 
-    /// Completes a pass and waits until the receiver has applied it.
-    pub fn end(&mut self, pass: Pass, converged: bool) -> Result<()> {
+    /// Completes a round and waits until the receiver has applied it.
+    pub fn end(&mut self, round: Round, converged: bool) -> Result<()> {
         self.send(Request::End(converged))?;
-        if self.receive()? == Response::Ended(pass.number) { Ok(()) } else { Err(UNEXPECTED) }
+        if self.receive()? == Response::Ended(round.number) { Ok(()) } else { Err(UNEXPECTED) }
     }
 
     /// Buffers a request.
@@ -123,7 +123,7 @@ impl Connection {
         }
     }
 
-    /// Waits between passes until `is_done` or the timeout. Fails if the stream is lost.
+    /// Waits between rounds until `is_done` or the timeout. Fails if the stream is lost.
     pub fn idle(&mut self, timeout: Duration, is_done: impl Fn() -> bool) -> Result<()> {
         let start = Instant::now();
         while start.elapsed() < timeout && !is_done() {

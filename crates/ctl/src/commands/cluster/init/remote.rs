@@ -16,7 +16,7 @@ use crate::client::target::DaemonTarget;
 use crate::output;
 use crate::provision::login::{Login, LoginFlags};
 use crate::provision::progress::{Progress, Status};
-use crate::provision::{PackageFlags, cancel_on_interrupt, revert};
+use crate::provision::{PackageFlags, cancel_on_interrupt, roll_back};
 
 // Options of `init` for a remote host.
 #[derive(Args, Debug)]
@@ -77,7 +77,7 @@ pub async fn run(flags: &InitFlags, destination: &Destination) -> Result<()> {
     let result = cancel.run_until_cancelled(steps).await;
     let prepared = match result.unwrap_or_else(|| Err(anyhow!("interrupted"))) {
         Ok(prepared) => prepared,
-        Err(error) => return Err(revert(host, error).await.context(destination.to_string())),
+        Err(error) => return Err(roll_back(host, error).await.context(destination.to_string())),
     };
 
     host.commit().await.with_context(|| destination.to_string())?;
@@ -90,13 +90,15 @@ pub async fn run(flags: &InitFlags, destination: &Destination) -> Result<()> {
     }
     print_summary(&prepared)?;
     if prepared.facts.membership.is_some() && flags.spec.has_changes() {
-        output::warning("the cluster options were not applied: set them with 'swarmctl update'");
+        output::warning(
+            "the cluster options were not applied: set them with 'swarmctl cluster update'",
+        );
     }
     flags.print_port_note(&prepared.client).await
 }
 
 /// Installs swarmd and creates the cluster, unless the host is already a manager. The caller
-/// commits or reverts the changes to the host.
+/// commits or rolls back the changes to the host.
 async fn prepare(
     flags: &InitFlags,
     host: &mut Host,
@@ -116,7 +118,9 @@ async fn prepare(
 
     match &facts.membership {
         Some(membership) if membership.is_manager => host.begin().await?,
-        Some(_) => bail!("the host is a worker of a cluster: run 'swarmctl leave' on it first"),
+        Some(_) => {
+            bail!("the host is a worker of a cluster: run 'swarmctl cluster leave' on it first")
+        }
         None => {
             host.install(&facts, packages, ports(flags)?, |event| status.report(event)).await?;
             host.expect_membership().await?;

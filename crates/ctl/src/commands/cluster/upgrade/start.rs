@@ -39,13 +39,13 @@ impl Release {
 }
 
 /// An upgrade that has passed all checks.
-pub struct Plan {
+pub struct UpgradePlan {
     release: Release,
     current: Release,
     checked: CheckUpgradeResponse,
 }
 
-impl Plan {
+impl UpgradePlan {
     /// Has the cluster check the release in `dir`, and verifies the files that it needs.
     pub async fn check(client: &Client, dir: PathBuf, current: Option<PathBuf>) -> Result<Self> {
         let client = &client.with_upgrade_timeout();

@@ -114,15 +114,8 @@ impl LimitFlags {
 }
 
 fn parse_ulimit(text: &str) -> Result<Ulimit> {
-    if let Some((name, limits)) = text.split_once('=')
-        && !name.is_empty()
-    {
-        let (soft, hard) = limits.split_once(':').unwrap_or((limits, limits));
-        if let Ok(soft) = soft.parse()
-            && let Ok(hard) = hard.parse()
-        {
-            return Ok(Ulimit { name: name.to_owned(), soft, hard });
-        }
-    }
-    bail!("invalid ulimit \"{text}\": expected NAME=SOFT[:HARD]")
+    let Some(ulimit) = swarm_spec::kernel::parse_ulimit(text) else {
+        bail!("invalid ulimit \"{text}\": expected NAME=SOFT[:HARD]");
+    };
+    Ok(Ulimit { name: ulimit.name, soft: ulimit.soft, hard: ulimit.hard })
 }

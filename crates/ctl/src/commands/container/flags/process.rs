@@ -141,11 +141,11 @@ impl HealthFlags {
         };
         let check = Healthcheck {
             test,
-            interval: nanos_or_zero(self.health_interval),
-            timeout: nanos_or_zero(self.health_timeout),
-            start_period: nanos_or_zero(self.health_start_period),
-            start_interval: nanos_or_zero(self.health_start_interval),
-            retries: self.health_retries.unwrap_or(0),
+            interval: nanos_or_zero(self.health_interval).cast_signed(),
+            timeout: nanos_or_zero(self.health_timeout).cast_signed(),
+            start_period: nanos_or_zero(self.health_start_period).cast_signed(),
+            start_interval: nanos_or_zero(self.health_start_interval).cast_signed(),
+            retries: self.health_retries.unwrap_or(0).into(),
         };
         let has_options = check != Healthcheck::default();
 

@@ -42,6 +42,9 @@ pub struct SecurityFlags {
     /// IPC namespace mode ("host", "private", "shareable", "none", "container:NAME")
     #[arg(long, value_name = "MODE")]
     ipc: Option<String>,
+    /// OCI runtime of the container
+    #[arg(long, value_name = "NAME")]
+    runtime: Option<String>,
     /// UTS namespace mode ("host")
     #[arg(long, value_name = "MODE")]
     uts: Option<String>,
@@ -88,6 +91,7 @@ impl SecurityFlags {
         host_config.device_requests = non_empty::<Vec<_>>(device_requests);
         host_config.sysctls = parse_pairs("--sysctl", &self.sysctl)?;
         host_config.pid_mode = self.pid.clone().unwrap_or_default();
+        host_config.runtime = self.runtime.clone().unwrap_or_default();
         host_config.ipc_mode = self.ipc.clone().unwrap_or_default();
         host_config.uts_mode = self.uts.clone().unwrap_or_default();
         host_config.userns_mode = self.userns.clone().unwrap_or_default();

@@ -22,7 +22,7 @@ use crate::commands::node::destination::check_destination;
 use crate::commands::node::{find, role, update_spec};
 use crate::error::is_not_found;
 use crate::provision::progress::{Progress, Status};
-use crate::provision::revert;
+use crate::provision::roll_back;
 
 /// Lifetime of a host's token, which is created immediately before the host joins.
 const TOKEN_TTL: Duration = Duration::from_secs(600);
@@ -78,7 +78,7 @@ impl Installer {
         })
     }
 
-    /// Adds the host, or reverts all changes to it and to the cluster.
+    /// Adds the host, or rolls back all changes to it and to the cluster.
     pub async fn add(&self, mut host: Host, cancel: &CancellationToken) -> Result<()> {
         let status = self.progress.status(&host.destination);
         let mut token = None;
@@ -88,7 +88,7 @@ impl Installer {
             Ok(prepared) => prepared,
             Err(error) => {
                 status.set("failed; cleaning up");
-                let error = revert(host, error).await;
+                let error = roll_back(host, error).await;
                 return match self.remove_joined_node(token.as_ref()).await {
                     Ok(()) => Err(error),
                     Err(cause) => bail!("{error:#}; failed to remove the node: {cause:#}"),
@@ -113,7 +113,7 @@ impl Installer {
         Ok(())
     }
 
-    /// Runs the steps that can be reverted. Sets `token` before the host can use it.
+    /// Runs the steps that can be rolled back. Sets `token` before the host can use it.
     async fn prepare(
         &self,
         host: &mut Host,
@@ -169,14 +169,16 @@ impl Installer {
         let Membership { cluster_id, node_id, .. } = membership;
         if *cluster_id != self.cluster_id {
             bail!(
-                "the host is a member of another cluster ({cluster_id}): run 'swarmctl leave' on \
+                "the host is a member of another cluster ({cluster_id}): \
+                 run 'swarmctl cluster leave' on \
                  it first"
             );
         }
 
         let node = match find(&self.client, node_id).await {
             Err(error) if is_not_found(&error) => bail!(
-                "the host was removed from this cluster: run 'swarmctl leave --force' on it first"
+                "the host was removed from this cluster: \
+                 run 'swarmctl cluster leave --force' on it first"
             ),
             node => node?,
         };

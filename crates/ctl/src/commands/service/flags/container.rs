@@ -65,12 +65,12 @@ pub struct ContainerFlags {
     security_opt: Vec<String>,
     /// User namespace mode: "host" (container root is root on the node), "private" (container users
     /// are unprivileged on the node), "auto" (private if possible) or "default" (see 'swarmctl
-    /// update --default-userns')
+    /// cluster update --default-userns')
     #[arg(long, value_name = "MODE", value_parser = userns::parse)]
     userns: Option<Userns>,
     /// Docker API access for containers that mount /var/run/docker.sock: "full" (root access to
     /// every node), "read-only", "off" (the container is not started) or "default" (see 'swarmctl
-    /// update --default-docker-socket')
+    /// cluster update --default-docker-socket')
     #[arg(long, value_name = "ACCESS", value_parser = docker_socket::parse)]
     docker_socket: Option<DockerSocket>,
     /// Give the container all capabilities and host devices (equivalent to root on the node)

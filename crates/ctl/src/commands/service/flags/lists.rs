@@ -10,8 +10,6 @@ use swarm_api::{
 
 use crate::input;
 
-const ULIMIT_FORMAT: &str = "NAME=SOFT[:HARD]";
-
 /// Parses `KEY=VALUE` entries. A bare key takes its value from `lookup` and is omitted if unset.
 pub fn parse_env(flags: &[String], lookup: impl Fn(&str) -> Option<String>) -> Result<Vec<String>> {
     let mut entries = Vec::new();
@@ -111,22 +109,13 @@ pub fn remove_hosts(hosts: &mut Vec<String>, removed: &[String]) {
 
 /// Parses `name=soft[:hard]`.
 pub fn parse_ulimit(flag: &str) -> Result<Ulimit> {
-    let Some(ulimit) = split_ulimit(flag) else {
-        bail!("invalid ulimit \"{flag}\": expected {ULIMIT_FORMAT}");
+    let Some(ulimit) = swarm_spec::kernel::parse_ulimit(flag) else {
+        bail!("invalid ulimit \"{flag}\": expected NAME=SOFT[:HARD]");
     };
     if ulimit.hard != -1 && ulimit.soft > ulimit.hard {
         bail!("ulimit soft limit must be less than or equal to hard limit: {flag}");
     }
-    if ulimit.name.is_empty() {
-        bail!("invalid ulimit \"{flag}\": expected {ULIMIT_FORMAT}");
-    }
     Ok(ulimit)
-}
-
-fn split_ulimit(flag: &str) -> Option<Ulimit> {
-    let (name, limits) = flag.split_once('=')?;
-    let (soft, hard) = limits.split_once(':').unwrap_or((limits, limits));
-    Some(Ulimit { name: name.to_owned(), soft: soft.parse().ok()?, hard: hard.parse().ok()? })
 }
 
 /// Adds and removes ulimits. An existing ulimit with the same name is replaced.

@@ -15,8 +15,8 @@ pub struct ResourceFlags {
     /// Limit memory
     #[arg(long, value_name = "SIZE", value_parser = parse_ram)]
     limit_memory: Option<i64>,
-    /// Maximum number of processes (0 = unlimited)
-    #[arg(long, value_name = "N")]
+    /// Maximum number of processes (-1 for unlimited, 0 for the default of 4096)
+    #[arg(long, value_name = "N", allow_negative_numbers = true)]
     limit_pids: Option<i64>,
     /// Reserve CPUs
     #[arg(long, value_name = "CPUS", value_parser = parse_cpus)]

@@ -48,6 +48,9 @@ pub struct RuntimeFlags {
     /// When nodes pull the image. "always" has no effect on an image that is pinned to a digest
     #[arg(long, value_name = "POLICY", value_parser = ["missing", "always", "never"])]
     pull: Option<String>,
+    /// OCI runtime. Tasks run on nodes that have it ("" selects each node's default)
+    #[arg(long, value_name = "NAME")]
+    runtime: Option<String>,
 }
 
 impl RuntimeFlags {
@@ -71,6 +74,12 @@ impl RuntimeFlags {
             None => {}
         }
 
+        if let Some(name) = &self.runtime {
+            if name == gpu::NVIDIA_RUNTIME {
+                bail!("nvidia is not a runtime: use --gpus");
+            }
+            container.runtime = swarm_api::runtime::canonical(name).to_owned();
+        }
         if let Some(name) = &self.domainname {
             container.domainname.clone_from(name);
         }

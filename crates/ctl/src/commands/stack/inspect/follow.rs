@@ -1,7 +1,5 @@
 //! The `Follow` section of `swarmctl stack inspect`.
 
-use std::collections::BTreeMap;
-
 use serde::Serialize;
 use swarm_api::gitops::WEBHOOK_PATH;
 use swarm_api::{StackFollow, SyncError, duration};
@@ -17,7 +15,6 @@ pub struct FollowDetails {
     paths: Vec<String>,
     interval: String,
     profiles: Vec<String>,
-    env: BTreeMap<String, String>,
     credentials: String,
     known_hosts: String,
     #[serde(rename = "CA")]
@@ -69,7 +66,6 @@ impl FollowDetails {
             r#ref: spec.git_ref,
             paths: spec.paths,
             profiles: spec.profiles,
-            env: spec.env,
             credentials: spec.credentials_secret,
             known_hosts: spec.known_hosts,
             ca: spec.ca_pem,

@@ -1,6 +1,9 @@
 //! Compiles user-supplied seccomp profiles in Docker's format. Unsupported features are rejected.
 //! System calls unknown to the installed libseccomp are skipped because profiles target multiple
 //! kernel versions.
+//!
+//! In Docker:
+//! <https://github.com/moby/moby/blob/v28.5.2/vendor/github.com/moby/profiles/seccomp/seccomp_linux.go>.
 
 use libseccomp::error::SeccompError;
 use libseccomp::{

@@ -11,6 +11,7 @@ use super::client::ClientState;
 use super::{STDOUT_INDEX, Server, hook, max_drain_reads};
 use crate::exit::ExitStatus;
 use crate::runtime::exec::{ExecKind, ExecTarget, SpawnedExec, resolve_user, spawn};
+use crate::runtime::oci::exec::SandboxProcess;
 use crate::runtime::pipe::{read_some, set_nonblocking};
 use crate::runtime::stdio::ParentStdio;
 use crate::runtime::{failure, reaper};
@@ -39,17 +40,26 @@ pub struct RunningExec {
     pub reader: OutputReader,
     has_terminal: bool,
     is_reaper: bool,
+    sandboxed: Option<SandboxProcess>,
 }
 
 impl RunningExec {
     fn new(running: SpawnedExec, reader: OutputReader, has_terminal: bool) -> Option<Self> {
-        let SpawnedExec { pid, status_pipe, streams, is_reaper } = running;
+        let SpawnedExec { pid, status_pipe, streams, is_reaper, sandboxed } = running;
         for output in streams.outputs.iter().flatten() {
             set_nonblocking(output).ok()?;
         }
         // A container process may have obtained the write end and could keep it open indefinitely.
         set_nonblocking(&status_pipe).ok()?;
-        Some(Self { pid, status_pipe: Some(status_pipe), streams, reader, has_terminal, is_reaper })
+        Some(Self {
+            pid,
+            status_pipe: Some(status_pipe),
+            streams,
+            reader,
+            has_terminal,
+            is_reaper,
+            sandboxed,
+        })
     }
 
     /// Consumes the status pipe and returns whether the command started. Subsequent calls return
@@ -96,6 +106,9 @@ impl RunningExec {
 
     /// Sends `signal` to the command's process group, or the equivalent `request` to its reaper.
     fn signal(&self, signal: Signal, request: Signal) {
+        if let Some(process) = &self.sandboxed {
+            process.signal(signal);
+        }
         let signal = if self.is_reaper { request } else { signal };
 
         // The process may not have created its group yet. A reaper is alone in its group.
@@ -128,6 +141,7 @@ impl Server {
             dir: &self.container.dir,
             init_pid: self.container.init_pid,
             notifier_socket: &self.notifier.registration_sender,
+            runtime: self.container.runtime.as_ref(),
         };
         let reader = match streams {
             None => OutputReader::Shim,
@@ -165,6 +179,7 @@ impl Server {
             dir: &self.container.dir,
             init_pid: self.container.init_pid,
             notifier_socket: &self.notifier.registration_sender,
+            runtime: self.container.runtime.as_ref(),
         }
     }
 

@@ -77,7 +77,8 @@ impl<'a> OciConfig<'a> {
     }
 }
 
-fn render(plan: &Plan, user: &User, root: &Path) -> Value {
+/// Returns the part of the configuration that hooks and external runtimes have in common.
+pub fn render(plan: &Plan, user: &User, root: &Path) -> Value {
     let mut config = json!({
         "ociVersion": OCI_VERSION,
         "process": {

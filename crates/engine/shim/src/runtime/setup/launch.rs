@@ -130,6 +130,7 @@ pub fn spawn(
 fn fork_in_cgroup(plan: &Plan, cgroup: &Cgroup) -> Option<Forked> {
     // Before Linux 6.3, a process that is created in a cgroup does not get the CPU affinity of the
     // cgroup's cpuset.
+    // https://github.com/torvalds/linux/blob/v6.12/kernel/cgroup/cpuset.c
     if plan.resources.cpuset_cpus.is_some() || plan.resources.cpuset_mems.is_some() {
         return None;
     }

@@ -30,7 +30,7 @@ use pathrs::Root;
 
 pub use self::error::MountError;
 pub use self::paths::resolve_path;
-pub use self::requested::Sources;
+pub use self::requested::{Sources, StagedMount, stage_all};
 use crate::error::{Context, OperationError};
 use crate::open_tree::{self, set_read_only};
 use crate::plan::Plan;

@@ -142,13 +142,15 @@ fn tmpfs_flags() -> MsFlags {
     MsFlags::MS_NOSUID | MsFlags::MS_NODEV
 }
 
-fn mount_tmpfs(dir: &Path) -> Result<(), OperationError> {
+/// Mounts a tmpfs that only root can enter.
+pub fn mount_tmpfs(dir: &Path) -> Result<(), OperationError> {
     fs::create_dir_all(dir)
         .with_context(|| format!("failed to create directory {}", dir.display()))?;
 
     let mount =
         |options: &str| sys_mount(Some("tmpfs"), dir, Some("tmpfs"), tmpfs_flags(), Some(options));
     // Keep the secrets out of swap if possible. Kernels before Linux 6.4 reject `noswap`.
+    // https://github.com/torvalds/linux/blob/v6.12/Documentation/filesystems/tmpfs.rst
     mount("mode=0700,noswap")
         .or_else(|_| mount("mode=0700"))
         .context("failed to mount tmpfs for secrets")

@@ -136,3 +136,20 @@ async fn certificate_from_a_secret_is_named_until_it_has_a_new_key() {
     world.set_secret(HOST, world.now).await.unwrap();
     assert!(world.problem_causes().is_empty());
 }
+
+#[tokio::test]
+async fn only_managers_get_the_key_of_the_web_ui() {
+    let world = World::new(Cluster::default()).await;
+    world.add_node("worker", NodeState::NodeReady).await;
+    let manager = Node { id: "manager".into(), role: NodeRole::Manager.into(), ..Node::default() };
+    world.write(|tx| Ok(tx.create(manager.clone())?)).await.unwrap();
+
+    let mut cluster = world.store.view().cluster().cloned().unwrap();
+    let settings = RemoteAccess { ui_port: 8443, ui_host: HOST.into(), ..Default::default() };
+    cluster.spec.get_or_insert_default().remote_access = Some(settings);
+    world.write(|tx| Ok(tx.update(cluster.clone())?)).await.unwrap();
+
+    // A route for the same host does not change that.
+    world.add_route(None).await.unwrap();
+    assert_eq!(world.current().holders.unwrap().node_ids, ["manager"]);
+}

@@ -1,8 +1,8 @@
 //! The background task of a copy. It runs a sending and a receiving `swarmd-volume` process, which
-//! keep transferring changes, so that the final pass is short.
+//! keep transferring changes, so that the final round is short.
 //!
 //! Docker's volumes cannot be fenced. The job therefore watches the containers of both engines, and
-//! checks them again before it accepts the final pass.
+//! checks them again before it accepts the final round.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -113,7 +113,7 @@ impl Job {
         }
     }
 
-    /// Runs the processes until the final pass is on the disk.
+    /// Runs the processes until the final round is on the disk.
     async fn transfer(&self, directories: &Directories) -> Result<(), Failure> {
         let program = &self.host.volume_program;
         let failure = |error| self.process_failure(error);
@@ -144,7 +144,7 @@ impl Job {
         result
     }
 
-    /// Reports the progress of the processes, and starts the final pass at `source_idle`.
+    /// Reports the progress of the processes, and starts the final round at `source_idle`.
     async fn supervise(
         &self,
         sender: &mut Worker,
@@ -175,7 +175,7 @@ impl Job {
         }
     }
 
-    /// Notifies `source_idle` once the final pass is requested and possible. Returns only if the
+    /// Notifies `source_idle` once the final round is requested and possible. Returns only if the
     /// transfer must end.
     async fn watch_containers(&self, source_idle: &Notify) -> Result<(), Failure> {
         let mut is_final = false;
@@ -196,7 +196,7 @@ impl Job {
         }
     }
 
-    /// Fails if a volume was used or replaced during the final pass.
+    /// Fails if a volume was used or replaced during the final round.
     async fn verify(&self, directories: &Directories) -> Result<(), Failure> {
         let is_final = true;
         self.check_users(&Users::find(&self.host, &self.spec).await?, is_final)?;
@@ -231,9 +231,9 @@ impl Job {
         }
     }
 
-    /// Reports the largest pass, because each one counts from zero.
-    fn report_bytes(&self, pass_bytes: u64) {
-        self.report(|status| status.copied_bytes = status.copied_bytes.max(pass_bytes));
+    /// Reports the largest round, because each one counts from zero.
+    fn report_bytes(&self, round_bytes: u64) {
+        self.report(|status| status.copied_bytes = status.copied_bytes.max(round_bytes));
     }
 
     fn report_blocker(&self, container: Option<String>) {

@@ -46,7 +46,7 @@ impl Facts<'_> {
         let outdated = || {
             NodeError::Permanent(format!(
                 "this node does not have the current copy of volume {name}: see 'swarmctl volume \
-                 copies {name}'"
+                 copy ls {name}'"
             ))
         };
 
@@ -128,6 +128,7 @@ mod tests {
             created_at: 0,
             anonymous: false,
             copy: generation.map(|generation| CopyId { volume_id: "v".into(), generation }),
+            empty_maps: Default::default(),
             mountpoint: Default::default(),
         }
     }

@@ -87,8 +87,8 @@ fn run(verdict: (&str, &str), host: &mut FakeHost) -> InstallJob {
     run_from((InstallPhase::Installing, 0), verdict, host)
 }
 
-fn assert_reverted(job: &InstallJob, host: &FakeHost, reason: &str) {
-    assert_eq!(job.phase(), InstallPhase::Reverted);
+fn assert_rolled_back(job: &InstallJob, host: &FakeHost, reason: &str) {
+    assert_eq!(job.phase(), InstallPhase::RolledBack);
     assert!(job.error.contains(reason), "{}", job.error);
     assert_eq!(host.installed.last().unwrap(), "old");
     assert!(host.is_synced);
@@ -103,36 +103,36 @@ fn keeps_a_confirmed_release() {
 }
 
 #[test]
-fn reverts_a_rejected_release() {
+fn rolls_back_a_rejected_release() {
     let mut host = FakeHost::default();
-    assert_reverted(&run(("a", "no traffic"), &mut host), &host, "no traffic");
+    assert_rolled_back(&run(("a", "no traffic"), &mut host), &host, "no traffic");
 }
 
 #[test]
-fn reverts_without_a_verdict_for_this_attempt() {
+fn rolls_back_without_a_verdict_for_this_attempt() {
     let mut host = FakeHost::default();
-    assert_reverted(&run(("earlier", ""), &mut host), &host, "no manager confirmed");
+    assert_rolled_back(&run(("earlier", ""), &mut host), &host, "no manager confirmed");
     assert!(host.slept >= VERDICT_TIMEOUT);
 }
 
 #[test]
-fn reverts_a_crash_at_once() {
+fn rolls_back_a_crash_at_once() {
     let mut host = FakeHost { crashing: "new", ..FakeHost::default() };
-    assert_reverted(&run(ACCEPTED, &mut host), &host, "exited");
-    assert_eq!(host.slept, POLL_INTERVAL + REVERT_DELAY);
+    assert_rolled_back(&run(ACCEPTED, &mut host), &host, "exited");
+    assert_eq!(host.slept, POLL_INTERVAL + ROLLBACK_DELAY);
 }
 
 #[test]
-fn reverts_a_failed_installation() {
+fn rolls_back_a_failed_installation() {
     let mut host = FakeHost { failing: ("install new", 1), ..FakeHost::default() };
-    assert_reverted(&run(ACCEPTED, &mut host), &host, "install new failed");
+    assert_rolled_back(&run(ACCEPTED, &mut host), &host, "install new failed");
 }
 
 #[test]
 fn leaves_the_daemon_alone_if_a_package_cannot_be_unpacked() {
     for operation in ["unpack old", "unpack new"] {
         let mut host = FakeHost { failing: (operation, 1), ..FakeHost::default() };
-        assert_eq!(run(ACCEPTED, &mut host).phase(), InstallPhase::Reverted);
+        assert_eq!(run(ACCEPTED, &mut host).phase(), InstallPhase::RolledBack);
         assert!(host.installed.is_empty());
     }
 }
@@ -140,32 +140,32 @@ fn leaves_the_daemon_alone_if_a_package_cannot_be_unpacked() {
 #[test]
 fn retries_the_previous_release_and_then_reports_both_errors() {
     let mut host = FakeHost { failing: ("install old", 2), ..FakeHost::default() };
-    assert_reverted(&run(("a", "unhealthy"), &mut host), &host, "unhealthy");
+    assert_rolled_back(&run(("a", "unhealthy"), &mut host), &host, "unhealthy");
 
     let mut host = FakeHost { crashing: "old", ..FakeHost::default() };
     let job = run(("a", "unhealthy"), &mut host);
-    assert_eq!(job.phase(), InstallPhase::RevertFailed);
+    assert_eq!(job.phase(), InstallPhase::RollbackFailed);
     assert!(job.error.contains("unhealthy") && job.error.contains("exited"), "{}", job.error);
 }
 
 #[test]
-fn installs_again_after_one_reboot_and_reverts_after_the_second() {
+fn installs_again_after_one_reboot_and_rolls_back_after_the_second() {
     for phase in [InstallPhase::Installing, InstallPhase::Verifying] {
         let mut host = FakeHost::default();
         assert_eq!(run_from((phase, 1), ACCEPTED, &mut host).phase(), InstallPhase::Installed);
         assert_eq!(host.installed, ["new"]);
 
         let mut host = FakeHost::default();
-        assert_reverted(&run_from((phase, 2), ACCEPTED, &mut host), &host, "interrupted");
+        assert_rolled_back(&run_from((phase, 2), ACCEPTED, &mut host), &host, "interrupted");
         assert_eq!(host.installed, ["old"]);
     }
 }
 
 #[test]
-fn continues_to_revert_after_a_reboot() {
+fn continues_to_roll_back_after_a_reboot() {
     let mut host = FakeHost::default();
-    let job = run_from((InstallPhase::Reverting, 1), ACCEPTED, &mut host);
-    assert_eq!(job.phase(), InstallPhase::Reverted);
+    let job = run_from((InstallPhase::RollingBack, 1), ACCEPTED, &mut host);
+    assert_eq!(job.phase(), InstallPhase::RolledBack);
     assert_eq!(host.installed, ["old"]);
 }
 
@@ -175,7 +175,7 @@ fn waits_for_the_package_manager_without_touching_the_daemon() {
     assert_eq!(run(ACCEPTED, &mut host).phase(), InstallPhase::Installed);
 
     let mut host = FakeHost { locked_for: LOCK_TIMEOUT * 2, ..FakeHost::default() };
-    assert_eq!(run(ACCEPTED, &mut host).phase(), InstallPhase::Reverted);
+    assert_eq!(run(ACCEPTED, &mut host).phase(), InstallPhase::RolledBack);
     assert!(host.installed.is_empty());
 }
 
@@ -187,6 +187,6 @@ fn installs_nothing_while_the_job_cannot_be_saved() {
 
     run_job(&store, InstallJob::default(), &mut host);
 
-    assert_eq!(store.job().unwrap().unwrap().phase(), InstallPhase::Reverted);
+    assert_eq!(store.job().unwrap().unwrap().phase(), InstallPhase::RolledBack);
     assert!(host.installed.is_empty());
 }

@@ -107,7 +107,9 @@ fn debug(
     let is_running = task.should_run()
         && (TaskState::Starting..=TaskState::Running).contains(&task.state())
         && view.node_of(task).is_some_and(|node| node.is_ready());
-    if is_running && !request.debug_copy {
+    // The namespaces of a sandbox such as gVisor do not contain the task's processes.
+    let can_join = task.spec.as_deref().is_none_or(|spec| spec.external_runtime().is_none());
+    if is_running && can_join && !request.debug_copy {
         let note =
             format!("sharing the processes and network of {name}; its files are in /proc/1/root");
         return (join_task(source, task, &request.debug_image), note);
@@ -168,6 +170,9 @@ fn join_task(source: &Service, task: &Task, image: &str) -> TaskSpec {
 
 /// Replaces the main process, and removes the checks and hooks that belong to the old one.
 fn apply_command(container: &mut ContainerSpec, source: &Service, request: &RunOneOffRequest) {
+    if !request.image.is_empty() {
+        container.image.clone_from(&request.image);
+    }
     container.args.clone_from(&request.args);
     if !request.entrypoint.is_empty() {
         container.command.clone_from(&request.entrypoint);

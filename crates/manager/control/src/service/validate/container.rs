@@ -1,6 +1,6 @@
 //! Validates the container spec.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use swarm_access::error::ApiError;
@@ -17,7 +17,7 @@ use super::{check_duration, invalid};
 const MIN_HEALTH_INTERVAL: Duration = Duration::from_millis(1);
 
 pub fn check(container: &ContainerSpec) -> Result<(), ApiError> {
-    ImageRef::parse(&container.image).map_err(invalid)?;
+    check_image(&container.image)?;
     check_duration(container.stop_grace_period.as_ref(), "stop grace period")?;
     check_mounts(&container.mounts)?;
     check_file_targets(container)?;
@@ -27,6 +27,15 @@ pub fn check(container: &ContainerSpec) -> Result<(), ApiError> {
         privileges.check().map_err(invalid)?;
     }
     check_devices(container)
+}
+
+fn check_image(image: &str) -> Result<(), ApiError> {
+    let Err(error) = ImageRef::parse(image) else { return Ok(()) };
+    let problem = match image {
+        "" => "image reference must be provided".to_owned(),
+        _ => format!("{image:?} is not a valid repository/tag"),
+    };
+    Err(invalid(format!("ContainerSpec: {problem}: {error}")))
 }
 
 fn check_hook_counts(container: &ContainerSpec) -> Result<(), ApiError> {
@@ -96,12 +105,12 @@ fn check_propagation(mount: &Mount) -> Result<(), ApiError> {
 fn check_file_targets(container: &ContainerSpec) -> Result<(), ApiError> {
     swarm_api::env_secret::check_targets(container).map_err(|error| invalid(error.to_string()))?;
 
-    let mut paths = BTreeSet::new();
+    let mut names = BTreeMap::new();
     for file in file_target::files(container) {
         let path = file.path();
-        if !paths.insert(path.clone()) {
+        if let Some(other) = names.insert(path.clone(), file.name) {
             return Err(invalid(format!(
-                "duplicate {} target for {} not allowed: conflicting target {path}",
+                "{} references '{other}' and '{}' have a conflicting target: '{path}'",
                 file.kind, file.name
             )));
         }

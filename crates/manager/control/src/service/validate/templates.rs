@@ -1,4 +1,6 @@
 //! Validates the templates of a service by expanding them for a sample task, as SwarmKit does.
+//!
+//! In SwarmKit: <https://github.com/moby/swarmkit/blob/v2.1.2/manager/controlapi/service.go>.
 
 use std::collections::BTreeSet;
 

@@ -66,7 +66,7 @@ fn validates_volume_sharing_label() {
     let message = validation_error(|s| container(s).mounts = vec![mount("single")]);
     let expected =
         "volume db: invalid label swarm.sharing=single: expected all, onewriter or per-node";
-    assert_eq!(message, format!("service web: {expected}"));
+    assert_eq!(message, format!("{expected} (service web)"));
     for sharing in ["all", "onewriter", "per-node"] {
         let mut spec = spec();
         container(&mut spec).mounts = vec![mount(sharing)];
@@ -89,9 +89,9 @@ fn rejects_resources_below_minimum() {
         })
     };
     let message = limits(Resources { memory_bytes: 1 << 20, ..Resources::default() });
-    assert_eq!(message, "service web: invalid memory value 1048576: must be at least 4MiB");
+    assert_eq!(message, "invalid memory value 1048576: Must be at least 4MiB (service web)");
     let message = limits(Resources { memory_bytes: (4 << 20) - 1, ..Resources::default() });
-    assert!(message.contains("must be at least 4MiB"), "{message}");
+    assert!(message.contains("Must be at least 4MiB"), "{message}");
     let message = limits(Resources { nano_cpus: 1, ..Resources::default() });
     assert!(message.contains("must be at least 0.001"), "{message}");
 }
@@ -118,7 +118,7 @@ fn rejects_shared_secret_and_config_target() {
         container(s).secrets.push(secret);
         container(s).configs.push(config);
     });
-    assert!(message.contains("duplicate config target for b not allowed"), "{message}");
+    assert!(message.contains("'a' and 'b' have a conflicting target: '/etc/x'"), "{message}");
 }
 
 #[test]
@@ -242,7 +242,7 @@ fn validates_log_options() {
     }
     let unknown = driver("colour", "blue").unwrap_err();
     let expected = "unknown log opt 'colour' for json-file log driver";
-    assert!(unknown.ends_with(expected), "{unknown}");
+    assert!(unknown.contains(expected), "{unknown}");
 }
 
 #[test]
@@ -360,7 +360,7 @@ fn limits_published_port_count() {
     set_ports(&mut valid, EndpointMode::Vip, range(1000));
     service(valid).unwrap();
     let error = validation_error(|s| set_ports(s, EndpointMode::Vip, range(65_535)));
-    assert!(error.starts_with("service web: 65535 ports exceed the limit of 1000"), "{error}");
+    assert!(error.starts_with("65535 ports exceed the limit of 1000"), "{error}");
 }
 
 #[test]

@@ -215,6 +215,49 @@ async fn constraints_apply_to_new_and_existing_services() {
 }
 
 #[tokio::test]
+async fn policy_decides_the_runtime() {
+    let root = context_with_nodes(&[("n1", 0)]).await;
+    let ci = add_operator(&root, &["shop"]).await;
+    let with_runtime = |runtime: &str| {
+        let mut spec = stack_service("shop_web", "shop");
+        container_mut(&mut spec).runtime = runtime.into();
+        spec
+    };
+    let require = |runtime: &str| UpdateStackPolicyRequest {
+        runtime: Some(runtime.into()),
+        ..allow_request("shop", "")
+    };
+
+    let error = create_service(&ci, with_runtime("runsc")).await.unwrap_err();
+    assert!(error.contains("host-access"), "{error}");
+
+    update_policy(&root, require("runsc")).await.unwrap();
+    let error = create_service(&ci, with_runtime("runc")).await.unwrap_err();
+    assert!(error.contains("requires runtime runsc"), "{error}");
+
+    let service = create_service(&ci, with_runtime("")).await.unwrap();
+    let container = service.spec.unwrap().task.unwrap().container.unwrap();
+    assert_eq!((container.runtime.as_str(), container.userns()), ("runsc", Userns::Default));
+
+    let error = update_policy(&root, require("")).await.unwrap_err();
+    assert!(error.contains("while it has services"), "{error}");
+}
+
+#[tokio::test]
+async fn host_access_does_not_lift_the_required_runtime() {
+    let root = context_with_nodes(&[("n1", 0)]).await;
+    let runtime = Some("runsc".to_owned());
+    let request = UpdateStackPolicyRequest { runtime, ..allow_request("shop", "host-access") };
+    update_policy(&root, request).await.unwrap();
+
+    let mut spec = stack_service("shop_web", "shop");
+    container_mut(&mut spec).runtime = "runc".into();
+
+    let error = create_service(&root, spec).await.unwrap_err();
+    assert!(error.contains("requires runtime runsc"), "{error}");
+}
+
+#[tokio::test]
 async fn constraints_cannot_depend_on_the_claims_of_workers() {
     let root = context_with_nodes(&[("n1", 0)]).await;
     let owned =

@@ -260,38 +260,6 @@ fn docker_clients_do_not_count_a_task_before_it_has_passed_a_changed_check() {
 }
 
 #[test]
-fn first_route_warns_if_it_interrupts_the_service() {
-    let site = |read_only: bool, hosts: &[&str]| {
-        shop_with(|stack| {
-            container(web(stack)).mounts.push(Mount {
-                r#type: mount::Type::Bind.into(),
-                source: "/srv".into(),
-                target: "/data".into(),
-                read_only,
-                ..Default::default()
-            });
-            for &host in hosts {
-                let route = HttpRoute { host: host.into(), port: 80, ..Default::default() };
-                web(stack).routes.push(route);
-            }
-        })
-    };
-
-    for read_only in [false, true] {
-        run(async {
-            let mut shop = Shop::new();
-            for hosts in [&[][..], &["a.test"], &["a.test", "b.test"]] {
-                let result = deploy(&shop.context, site(read_only, hosts)).await.unwrap();
-                let warnings = result.warnings.concat();
-                let expected = !read_only && hosts.len() == 1;
-                assert_eq!(warnings.contains("first route restarts"), expected, "{warnings}");
-                shop.advance(60).await;
-            }
-        });
-    }
-}
-
-#[test]
 fn only_the_release_that_introduces_a_condition_warns_about_it() {
     run(async {
         let shop = Shop::new();

@@ -49,7 +49,7 @@ async fn revision_includes_services_that_were_not_pruned() {
 }
 
 #[tokio::test]
-async fn external_changes_are_reported_and_can_be_reverted() {
+async fn external_changes_are_reported_and_can_be_undone() {
     let context = test_context().await;
     deploy(&context, shop("a", "b")).await.unwrap();
     edit_web(&context, |spec| container(spec).image = "nginx:2".into()).await;

@@ -51,7 +51,7 @@ fn images_to_prefetch(service: &Service) -> Vec<ImagePrefetch> {
     // The version under test of a canary release may never be promoted.
     let is_replacing_tasks = service.canary.is_none()
         && matches!(service.update_state(), UpdateState::Updating | UpdateState::RollbackStarted);
-    let container = service.task_spec().and_then(|spec| spec.container.as_ref());
+    let container = service.container();
     let Some(container) = container.filter(|_| is_replacing_tasks) else { return Vec::new() };
 
     let mut images = Vec::new();

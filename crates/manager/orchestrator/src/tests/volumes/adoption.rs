@@ -205,7 +205,7 @@ fn pending_task_names_the_copy_on_a_rejoined_node() {
     world.converge();
     let message = world.pending_message("db");
     assert!(message.contains("node c reports a copy"), "{message}");
-    assert!(message.ends_with("'swarmctl volume promote data COPY'"), "{message}");
+    assert!(message.ends_with("'swarmctl volume copy promote data COPY'"), "{message}");
     world.remove::<Node>("a");
     world.converge();
     world.assert_runs_on("db", "c");

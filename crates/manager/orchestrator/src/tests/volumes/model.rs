@@ -114,7 +114,7 @@ impl DiskCopy {
 #[derive(Debug, Default)]
 struct Disk {
     active: Option<DiskCopy>,
-    /// The results of moves, restores and standby passes.
+    /// The results of moves, restores and standby refreshes.
     sealed: Vec<DiskCopy>,
     recent_nodes: RecentNodes,
 }
@@ -350,7 +350,7 @@ impl Model {
         self.world.run_passes();
         self.stop_tasks();
         self.reconcile_disks();
-        self.run_standby_pass();
+        self.run_standby_refresh();
         self.run_operation();
         self.world.run_passes();
 

@@ -1,6 +1,6 @@
-//! Planned events lose no writes: the last pass of a shutdown, and the failovers that wait.
+//! Planned events lose no writes: the last refresh of a shutdown, and the failovers that wait.
 
-use swarm_api::{Cluster, ClusterUpgrade, LastPass, NodeInstall, NodeRole};
+use swarm_api::{Cluster, ClusterUpgrade, LastRefresh, NodeInstall, NodeRole};
 
 use super::standby::{standby, world_with_standby};
 use super::*;
@@ -15,14 +15,14 @@ fn set_shutting_down(world: &World, value: bool) {
 fn shut_down(world: &mut World) {
     set_shutting_down(world, true);
     world.converge();
-    assert_eq!(standby(world).last_pass(), LastPass::NotDue, "the task can still write");
+    assert_eq!(standby(world).last_refresh(), LastRefresh::NotDue, "the task can still write");
 
     world.report_state(&world.active_tasks("db")[0].id, TaskState::Shutdown);
     world.converge();
 }
 
-fn end_pass(world: &mut World, stage: VolumeStage) {
-    world.report_pass("data", stage);
+fn end_refresh(world: &mut World, stage: VolumeStage) {
+    world.report_refresh("data", stage);
     world.converge();
 }
 
@@ -64,10 +64,10 @@ fn has_kept_copy(world: &World) -> bool {
 }
 
 #[test]
-fn failover_after_the_last_pass_loses_nothing() {
+fn failover_after_the_last_refresh_loses_nothing() {
     let mut world = world_with_standby("auto");
     shut_down(&mut world);
-    end_pass(&mut world, VolumeStage::Finished);
+    end_refresh(&mut world, VolumeStage::Finished);
 
     // The age of the copy is irrelevant, even beyond max-loss.
     world.advance_secs(100);
@@ -80,28 +80,28 @@ fn failover_after_the_last_pass_loses_nothing() {
 }
 
 #[test]
-fn pass_from_before_the_stop_is_not_the_last_one() {
+fn refresh_from_before_the_stop_is_not_the_last_one() {
     let mut world = world_with_standby("auto");
     world.advance_secs(10);
-    let earlier = standby(&world).pass.unwrap();
+    let earlier = standby(&world).refresh.unwrap();
 
     shut_down(&mut world);
-    assert_ne!(standby(&world).pass.unwrap().id, earlier.id);
+    assert_ne!(standby(&world).refresh.unwrap().id, earlier.id);
 }
 
 #[test]
-fn shutdown_without_a_last_pass_waits_for_the_node() {
+fn shutdown_without_a_last_refresh_waits_for_the_node() {
     type Shutdown = fn(&mut World);
-    let cases: [(Shutdown, LastPass); 4] = [
-        // The power goes off before the task has stopped, or during the pass.
-        (|world| set_shutting_down(world, true), LastPass::NotDue),
-        (shut_down, LastPass::Running),
+    let cases: [(Shutdown, LastRefresh); 4] = [
+        // The power goes off before the task has stopped, or during the refresh.
+        (|world| set_shutting_down(world, true), LastRefresh::NotDue),
+        (shut_down, LastRefresh::Running),
         (
             |world| {
                 shut_down(world);
-                end_pass(world, VolumeStage::Failed);
+                end_refresh(world, VolumeStage::Failed);
             },
-            LastPass::Failed,
+            LastRefresh::Failed,
         ),
         (
             |world| {
@@ -109,14 +109,14 @@ fn shutdown_without_a_last_pass_waits_for_the_node() {
                 shut_down(world);
                 world.set_node_state("b", NodeState::NodeReady);
             },
-            LastPass::Failed,
+            LastRefresh::Failed,
         ),
     ];
 
     for (shutdown, expected) in cases {
         let mut world = world_with_standby("auto");
         shutdown(&mut world);
-        assert_eq!(standby(&world).last_pass(), expected);
+        assert_eq!(standby(&world).last_refresh(), expected);
         assert_waits(&mut world, DAY_SECS, "node a was shut down");
 
         set_shutting_down(&world, false);
@@ -127,10 +127,10 @@ fn shutdown_without_a_last_pass_waits_for_the_node() {
 }
 
 #[test]
-fn last_pass_counts_only_until_the_node_returns() {
+fn last_refresh_counts_only_until_the_node_returns() {
     let mut world = world_with_standby("auto");
     shut_down(&mut world);
-    end_pass(&mut world, VolumeStage::Finished);
+    end_refresh(&mut world, VolumeStage::Finished);
     set_shutting_down(&world, false);
     world.advance_secs(6);
     world.assert_runs_on("db", "a");
@@ -204,7 +204,7 @@ fn other_restarts_of_managers_do_not_delay_a_failover() {
         |world| {
             restart_managers(world, &["a", "b", "c"]);
             world.advance_secs(10);
-            end_pass(world, VolumeStage::Finished);
+            end_refresh(world, VolumeStage::Finished);
         },
     ];
 

@@ -1,4 +1,4 @@
-//! Standby copies: their placement, the schedule of passes, and failover.
+//! Standby copies: their placement, the schedule of refreshes, and failover.
 
 use swarm_api::disk_pressure::Level;
 use swarm_api::{DiskPressure, Standby};
@@ -12,7 +12,7 @@ pub(super) fn world_with_standby(failover: &'static str) -> World {
     let mut world = world_with_db(|spec| set_standby(spec, failover));
     world.edit_volume("data", |volume| volume.set_condition(VolumeCondition::Present));
     world.converge();
-    world.report_pass("data", VolumeStage::Finished);
+    world.report_refresh("data", VolumeStage::Finished);
     world.converge();
     assert_eq!(standby(&world).node_id, "b");
     world
@@ -23,27 +23,27 @@ pub(super) fn standby(world: &World) -> Standby {
 }
 
 #[test]
-fn passes_follow_the_interval_and_a_failure_keeps_the_copy() {
+fn refreshes_follow_the_interval_and_a_failure_keeps_the_copy() {
     let mut world = world_with_standby("manual");
     let captured_at = Some(world.now.into());
     world.advance_secs(9);
-    assert_eq!(standby(&world).pass, None);
+    assert_eq!(standby(&world).refresh, None);
 
     world.advance_secs(1);
     for delay in [10, 20, 40] {
-        world.report_pass("data", VolumeStage::Failed);
+        world.report_refresh("data", VolumeStage::Failed);
         world.converge();
         world.advance_secs(delay - 1);
-        assert_eq!(standby(&world).pass, None);
+        assert_eq!(standby(&world).refresh, None);
         world.advance_secs(1);
     }
     assert_eq!(standby(&world).captured_at, captured_at);
-    assert_eq!(standby(&world).error, "the last pass failed: disk full");
+    assert_eq!(standby(&world).error, "the last refresh failed: disk full");
 
-    // The copy has only the writes from before the start of its pass.
+    // The copy has only the writes from before the start of its refresh.
     let started_at = Some(world.now.into());
     world.advance_secs(5);
-    world.report_pass("data", VolumeStage::Finished);
+    world.report_refresh("data", VolumeStage::Finished);
     world.converge();
     assert_eq!((standby(&world).captured_at, standby(&world).error.as_str()), (started_at, ""));
 }
@@ -57,7 +57,7 @@ fn copy_goes_only_to_nodes_that_the_service_may_use() {
 
     world.update_service("db", |spec| constrain(spec, "node.id==a"));
     world.converge();
-    assert_eq!((standby(&world).node_id.as_str(), standby(&world).pass), ("", None));
+    assert_eq!((standby(&world).node_id.as_str(), standby(&world).refresh), ("", None));
     assert!(standby(&world).error.starts_with("no other active node"));
 }
 

@@ -114,6 +114,37 @@ pub fn mount_all(plan: &Plan, root: &Root, sources: Sources<'_>) -> Result<(), M
     Ok(())
 }
 
+/// A mount that an external runtime binds into the container.
+pub struct StagedMount {
+    /// A path that no container can change.
+    pub source: PathBuf,
+    pub target: PathBuf,
+}
+
+/// Creates all requested mounts in `dir` instead of the container. The runtime thus never resolves
+/// a source that a container controls, such as the subpath of a volume.
+pub fn stage_all(
+    plan: &Plan,
+    dir: &Path,
+    sources: Sources<'_>,
+) -> Result<Vec<StagedMount>, MountError> {
+    let mut staged = Vec::new();
+    for mount in list_mounts(plan, sources)? {
+        mount.check(&crate::path::clean_path(&mount.target), &[]).map_err(|e| mount.error(e))?;
+
+        let source = dir.join(format!("mount-{}", staged.len()));
+        let created = match mount.source.kind() {
+            Some(FileKind::Directory) => fs::create_dir(&source),
+            _ => fs::write(&source, ""),
+        };
+        created
+            .and_then(|()| mount.source.attach(&fs::File::open(&source)?.into()))
+            .map_err(|error| mount.error(error))?;
+        staged.push(StagedMount { source, target: mount.target });
+    }
+    Ok(staged)
+}
+
 /// Lists all mounts, parents before children, so that none hides another.
 fn list_mounts(plan: &Plan, sources: Sources<'_>) -> Result<Vec<Mount>, MountError> {
     let Sources { secrets, userns, shared } = sources;

@@ -1,5 +1,6 @@
-//! Standby passes and failover in the model. A failover may return older data, but only an earlier
-//! state of the current data, within `max-loss` unless a user asked for it, and with one writer.
+//! Standby refreshes and failover in the model. A failover may return older data, but only an
+//! earlier state of the current data, within `max-loss` unless a user asked for it, and with one
+//! writer.
 
 use std::time::Duration;
 
@@ -10,24 +11,24 @@ use crate::lease::{LEASE_DURATION, is_singleton};
 const MAX_LOSS: Duration = Duration::from_secs(70);
 
 impl Model {
-    /// Completes the pass in progress if both of its nodes are up.
-    pub(super) fn run_standby_pass(&mut self) {
+    /// Completes the refresh in progress if both of its nodes are up.
+    pub(super) fn run_standby_refresh(&mut self) {
         let Some(volume) = self.volume() else { return };
         let Some(standby) = &volume.standby else { return };
-        let has_pass = volume.active_operations().any(|op| op.kind() == Kind::Standby);
-        if !has_pass || !self.is_up(&volume.node_id) || !self.is_up(&standby.node_id) {
+        let has_refresh = volume.active_operations().any(|op| op.kind() == Kind::Standby);
+        if !has_refresh || !self.is_up(&volume.node_id) || !self.is_up(&standby.node_id) {
             return;
         }
 
         let source = self.disks[&volume.node_id].active.clone();
         let Some(source) = source.filter(|copy| copy.is(&volume.id, volume.generation)) else {
-            return self.world.report_pass("data", VolumeStage::Failed);
+            return self.world.report_refresh("data", VolumeStage::Failed);
         };
 
         let sealed = &mut self.disks.get_mut(&standby.node_id).unwrap().sealed;
         sealed.retain(|copy| !copy.is(&volume.id, standby.generation));
         sealed.push(DiskCopy { generation: standby.generation, ..source });
-        self.world.report_pass("data", VolumeStage::Finished);
+        self.world.report_refresh("data", VolumeStage::Finished);
     }
 
     /// Fails the failover in progress if the standby copy is not on its disk.

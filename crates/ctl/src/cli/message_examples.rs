@@ -1,0 +1,78 @@
+//! Checks that the commands that messages and comments recommend exist, such as the one in
+//! `run 'swarmctl cluster unlock'`.
+
+use std::path::{Path, PathBuf};
+
+use clap::Command;
+
+use crate::Cli;
+
+fn collect_sources(dir: &Path, paths: &mut Vec<PathBuf>) {
+    for entry in std::fs::read_dir(dir).unwrap() {
+        let path = entry.unwrap().path();
+        if path.is_dir() {
+            collect_sources(&path, paths);
+        } else if path.extension().is_some_and(|name| name == "rs" || name == "js") {
+            paths.push(path);
+        }
+    }
+}
+
+/// Returns the arguments of each command in single quotes or backticks.
+fn quoted_commands(source: &str) -> Vec<Vec<&str>> {
+    let mut commands = Vec::new();
+    for quote in ['\'', '`'] {
+        for rest in source.split(&format!("{quote}swarmctl ")).skip(1) {
+            let words = rest.split([quote, '"']).next().unwrap().split_whitespace();
+            // A string or a comment can continue on the next line.
+            commands
+                .push(words.filter(|word| !["\\", "//", "///", "//!"].contains(word)).collect());
+        }
+    }
+    commands
+}
+
+/// Returns whether the subcommands in `args` exist, and the flag that directly follows them.
+/// Placeholders such as `COMMAND` and `{noun}` end the check.
+fn exists(command: &Command, args: &[&str]) -> bool {
+    let Some((word, rest)) = args.split_first() else { return true };
+    if !word.chars().all(|c| c.is_ascii_lowercase() || c == '-') {
+        return true;
+    }
+
+    if let Some(flag) = word.strip_prefix("--").filter(|flag| !flag.is_empty()) {
+        return command.get_arguments().any(|arg| arg.get_long() == Some(flag));
+    }
+    match command.find_subcommand(word) {
+        Some(subcommand) => exists(subcommand, rest),
+        None => word.starts_with('-') || !command.is_subcommand_required_set(),
+    }
+}
+
+#[test]
+fn commands_in_messages_exist() {
+    let mut root = Cli::definition();
+    root.build();
+    assert!(!exists(&root, &["volume", "copies"]) && !exists(&root, &["update", "--autolock"]));
+
+    let mut paths = Vec::new();
+    collect_sources(Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap(), &mut paths);
+
+    let mut count = 0;
+    let mut unknown = Vec::new();
+    for path in paths {
+        let source = std::fs::read_to_string(&path).unwrap();
+        for args in quoted_commands(&source) {
+            count += 1;
+
+            // Without a command, as in `swarmctl --format`, the text is about a flag of many commands.
+            let has_command = args.first().is_some_and(|word| !word.starts_with('-'));
+            if has_command && !exists(&root, &args) {
+                unknown.push(format!("{}: swarmctl {}", path.display(), args.join(" ")));
+            }
+        }
+    }
+
+    assert!(unknown.is_empty(), "{}", unknown.join("\n"));
+    assert!(count > 100, "only {count} commands were found");
+}

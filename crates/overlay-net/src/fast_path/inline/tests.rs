@@ -1,0 +1,264 @@
+//! Runs the cipher in the kernel, and compares it with RFC 8439 and with AWS-LC.
+
+use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
+
+use aws_lc_rs::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+
+use super::*;
+use crate::fast_path::flow_cache::FlowCache;
+use crate::fast_path::host::SHORTCUT_OBJECT;
+use crate::fast_path::maps::Peer;
+use crate::fast_path::tests::*;
+use crate::naming::node_mac;
+
+const TEST_OBJECT: &[u8] = include_bytes!("../../../bpf/cipher_test.o");
+const INDEX: u32 = 77;
+const SECRET: [u8; 32] = [7; 32];
+/// The offset of the ciphertext in a frame.
+const TEXT_START: usize = HEADERS_LEN + 16;
+/// The largest UDP payload that the programs encrypt.
+const MAX_PAYLOAD: usize = MAX_PACKET_SIZE as usize - 28;
+
+/// The maps of a node that has one peer, and [`SECRET`] for both directions.
+struct Node {
+    shared: Maps,
+    maps: InlineMaps,
+}
+
+impl Node {
+    fn new() -> Self {
+        let (shared, maps) = (Maps::new().unwrap(), InlineMaps::new().unwrap());
+        let id = PeerId::new(VNI, PEER);
+        let peer = Peer { underlay: PEER_UNDERLAY.octets(), ..Peer::default() };
+        shared.peers.add(&id, &peer).unwrap();
+
+        maps.send_keys.add(&id, &key(SECRET)).unwrap();
+        maps.receive_keys.add(&INDEX, &ReceiveKey::new(key(SECRET))).unwrap();
+        let container = Endpoint { vni: VNI, address: PEER_CONTAINER.octets() };
+        maps.owners.add(&container, &PEER.octets()).unwrap();
+        maps.vnis.add(&LINK.index, &VNI).unwrap();
+        Self { shared, maps }
+    }
+
+    fn load(&self, object: &[u8], name: &str) -> Program {
+        Program::load(object, name, &self.maps.symbols(LINK, &self.shared)).unwrap()
+    }
+}
+
+fn key(secret: [u8; 32]) -> Key {
+    Key { index: INDEX, peer: PeerId::new(VNI, PEER), secret }
+}
+
+/// Returns the UDP payload for `frame`, as AWS-LC encrypts it.
+fn seal(secret: &[u8; 32], counter: u64, frame: &[u8]) -> Vec<u8> {
+    let mut text = frame.to_vec();
+    text.resize(frame.len().next_multiple_of(16), 0);
+
+    let mut nonce = [0; 12];
+    nonce[4..].copy_from_slice(&counter.to_le_bytes());
+    let key = LessSafeKey::new(UnboundKey::new(&CHACHA20_POLY1305, secret).unwrap());
+    let nonce = Nonce::assume_unique_for_key(nonce);
+    key.seal_in_place_append_tag(nonce, Aad::empty(), &mut text).unwrap();
+    [&5_u32.to_le_bytes()[..], &INDEX.to_le_bytes(), &counter.to_le_bytes(), &text].concat()
+}
+
+fn message(counter: u64, frame: &[u8]) -> Vec<u8> {
+    let port = encrypted_port(LINK.port);
+    datagram(PEER_UNDERLAY, LINK.address, port, &seal(&SECRET, counter, frame))
+}
+
+fn frame_to_peer(payload: &[u8]) -> Vec<u8> {
+    let mut frame = inner_frame(Ipv4Addr::new(10, 0, 1, 8), payload);
+    frame[..6].copy_from_slice(&node_mac(PEER));
+    frame
+}
+
+/// Runs a program of `bpf/cipher_test.c`.
+fn run_part(program: &Program, key: &[u8], counter: u64, text: &[u8]) -> Vec<u8> {
+    let request = [&[0; 40][..], &counter.to_le_bytes(), key].concat();
+    let (verdict, output) = program.run(&[&request, text].concat()).unwrap();
+    assert_eq!(verdict, 0);
+    output[request.len()..].to_vec()
+}
+
+#[test]
+#[ignore = "needs root"]
+fn chacha20_matches_rfc_8439() {
+    let program = Node::new().load(TEST_OBJECT, "chacha20");
+
+    // Section 2.4.2.
+    let key: Vec<u8> = (0..32).collect();
+    let text = "Ladies and Gentlemen of the class of '99: If I could offer you only one tip for \
+                the future, sunscreen would be it.";
+    let expected = "6e2e359a2568f98041ba0728dd0d6981e97e7aec1d4360c20a27afccfd9fae0b\
+                    f91b65c5524733ab8f593dabcd62b3571639d624e65152ab8f530c359f0861d8\
+                    07ca0dbf500d6a6156a38e088a22b65e52bc514d16ccf806818ce91ab7793736\
+                    5af90bbf74a35be6b40b8eedf2785e42874d";
+    assert_eq!(hex::encode(run_part(&program, &key, 0x4a00_0000, text.as_bytes())), expected);
+
+    // Appendix A.1, vector 2.
+    let expected = "9f07e7be5551387a98ba977c732d080dcb0f29a048e3656912c6533e32ee7aed\
+                    29b721769ce64e43d57133b074d839d531ed1f28510afb45ace10a1f4b794d6f";
+    assert_eq!(hex::encode(run_part(&program, &[0; 32], 0, &[0; 64])), expected);
+}
+
+/// Vectors 5 to 11 of appendix A.3, which test the carries and the final reduction.
+#[test]
+#[ignore = "needs root"]
+fn poly1305_matches_rfc_8439() {
+    const MAX: u128 = u128::MAX;
+    let program = Node::new().load(TEST_OBJECT, "poly1305");
+    let (r, first, second) = (4 << 64 | 1, 0xb943_5e50_d794_35e3, 1 << 64 | 0xcd79_435e_50d7_9433);
+
+    let vectors: [(u128, u128, &[u128], u128); 7] = [
+        (2, 0, &[MAX], 3),
+        (2, MAX, &[2], 3),
+        (1, 0, &[MAX, MAX - 0xf, 0x11], 5),
+        (1, 0, &[MAX, MAX / 0xff * 0xfe - 3, MAX / 0xff], 0),
+        (2, 0, &[MAX - 2], MAX - 5),
+        (r, 0, &[first, second, 0, 1], 0x55 << 64 | 0x14),
+        (r, 0, &[first, second, 0], 0x13),
+    ];
+    for (r, s, blocks, tag) in vectors {
+        let key = [r.to_le_bytes(), s.to_le_bytes()].concat();
+        let text: Vec<u8> = blocks.iter().flat_map(|block| block.to_le_bytes()).collect();
+        assert_eq!(run_part(&program, &key, 0, &text)[..16], tag.to_le_bytes(), "{blocks:x?}");
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn encrypts_like_aws_lc_and_never_repeats_a_counter() {
+    let node = Node::new();
+    let program = node.load(INLINE_OBJECT, "encrypt");
+    let mut random = StdRng::seed_from_u64(2);
+
+    // Each length follows a longer one, whose text must not remain in the padding.
+    for (counter, length) in (0..=MAX_PAYLOAD).rev().enumerate() {
+        let secret = random.random();
+        node.maps.send_keys.set(&PeerId::new(VNI, PEER), &key(secret)).unwrap();
+
+        let frame = frame_to_peer(&random_bytes(&mut random, length));
+        let (verdict, output) = program.run(&frame).unwrap();
+        assert_eq!(verdict, REDIRECT);
+        assert_eq!(output[HEADERS_LEN..], seal(&secret, counter as u64, &frame), "{length}");
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn drops_what_it_cannot_encrypt() {
+    let node = Node::new();
+    let program = node.load(INLINE_OBJECT, "encrypt");
+    assert_eq!(program.run(&frame_to_peer(&[0; MAX_PAYLOAD + 1])).unwrap().0, DROP);
+
+    node.maps.send_keys.remove(&PeerId::new(VNI, PEER));
+    assert_eq!(program.run(&frame_to_peer(b"secret")).unwrap().0, DROP);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn decrypts_what_aws_lc_encrypts() {
+    let program = Node::new().load(INLINE_OBJECT, "decrypt");
+    let mut random = StdRng::seed_from_u64(3);
+
+    for length in 0..=MAX_PAYLOAD {
+        let frame = inner_frame(PEER_CONTAINER, &random_bytes(&mut random, length));
+        let counter = (length as u64) << 40 | u64::from(random.random::<u32>());
+        assert_eq!(program.run(&message(counter, &frame)).unwrap(), (REDIRECT, frame));
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn accepts_each_counter_at_most_once() {
+    let program = Node::new().load(INLINE_OBJECT, "decrypt");
+    let frame = inner_frame(PEER_CONTAINER, b"once");
+    let is_accepted = |counter| program.run(&message(counter, &frame)).unwrap().0 == REDIRECT;
+    assert!([5, 0, 4].map(is_accepted) == [true; 3], "reordered messages should pass");
+    assert!(!is_accepted(u64::MAX));
+
+    let mut random = StdRng::seed_from_u64(4);
+    let mut seen = BTreeSet::from([5, 0, 4]);
+    for base in 0..5000 {
+        let counter = base + random.random_range(0..400);
+        let is_newest = seen.last().is_some_and(|last| counter > *last);
+        if is_accepted(counter) {
+            assert!(seen.insert(counter), "{counter} was replayed");
+        } else {
+            assert!(!is_newest, "{counter} was dropped");
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn drops_source_addresses_of_other_nodes() {
+    let node = Node::new();
+    let program = node.load(INLINE_OBJECT, "decrypt");
+    let (other_node, other_container) = (Ipv4Addr::new(10, 0, 1, 4), Ipv4Addr::new(10, 0, 1, 10));
+    let endpoint = Endpoint { vni: VNI, address: other_container.octets() };
+    node.maps.owners.add(&endpoint, &other_node.octets()).unwrap();
+
+    let mut other_mac = inner_frame(PEER_CONTAINER, b"?");
+    other_mac[6..12].copy_from_slice(&node_mac(other_node));
+    let unassigned = inner_frame(Ipv4Addr::new(10, 0, 1, 99), b"?");
+    let truncated = inner_frame(PEER_CONTAINER, &[1; 100])[..64].to_vec();
+    let frames = [inner_frame(other_container, b"?"), other_mac, unassigned, truncated];
+    for (counter, frame) in (0..).zip(frames) {
+        assert_eq!(program.run(&message(counter, &frame)).unwrap().0, DROP, "frame {counter}");
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn accepts_no_modified_message() {
+    let program = Node::new().load(INLINE_OBJECT, "decrypt");
+    let mut random = StdRng::seed_from_u64(5);
+    let mut dropped = 0;
+
+    for counter in 0..20_000 {
+        let length = random.random_range(0..100);
+        let inner = inner_frame(PEER_CONTAINER, &random_bytes(&mut random, length));
+        let valid = message(counter, &inner);
+        let mut frame = valid.clone();
+        let span = if random.random() { TEXT_START } else { valid.len() };
+        mutate(&mut random, &mut frame, span);
+
+        match program.run(&frame) {
+            Some((REDIRECT, output)) => {
+                assert_eq!((&frame[HEADERS_LEN..], output), (&valid[HEADERS_LEN..], inner));
+            }
+            Some((STANDARD_PATH, output)) => assert_eq!(output, frame),
+            Some((verdict, _)) => {
+                assert_eq!(verdict, DROP);
+                dropped += 1;
+                // A forged message must not use up a counter.
+                assert_eq!(program.run(&valid).unwrap().0, REDIRECT);
+            }
+            None => {}
+        }
+    }
+    assert!(dropped > 1000, "{dropped}");
+}
+
+/// A kernel whose verifier rejects a program would otherwise only fall back.
+#[test]
+#[ignore = "needs root"]
+fn verifier_accepts_the_programs_of_a_network() {
+    let node = Node::new();
+    let mut symbols = node.maps.symbols(LINK, &node.shared);
+    symbols.extend(node.shared.flows.symbols());
+    for name in ["VNI", "MTU", "TRUNK_LINK", "SHORTCUT_LINK"] {
+        symbols.push((name, Symbol::Number(1000)));
+    }
+
+    FlowCache::load(&symbols).unwrap();
+    Program::load(INLINE_OBJECT, "divert", &symbols).unwrap();
+    for name in ["encapsulate", "transmit", "decapsulate", "deliver"] {
+        Program::load(SHORTCUT_OBJECT, name, &symbols).unwrap();
+    }
+}

@@ -1,0 +1,65 @@
+//! The pages for visitors without a session. `login.js` submits their forms.
+
+use maud::{Markup, html};
+use swarm_api::sign_in::MIN_PASSWORD_LEN;
+
+use crate::asset;
+use crate::page::minimal_page;
+use crate::server::authenticator::SingleSignOn;
+
+/// Renders the form for a name and a password, and the button for single sign-on.
+pub fn sign_in(single_sign_on: Option<&SingleSignOn>) -> String {
+    let fields = html! {
+        @if single_sign_on.is_some() {
+            button #sso type="button" { "Continue with single sign-on" }
+        }
+        label {
+            "Name"
+            input name="user" required autocomplete="username" autocapitalize="none"
+                spellcheck="false";
+        }
+        label {
+            "Password"
+            input type="password" name="password" required autocomplete="current-password";
+        }
+        button.primary type="submit" { "Sign in" }
+        p.muted { "If you have forgotten your password, ask an admin to reset it." }
+    };
+    form_page("Sign in to Swarm", "password", &fields)
+}
+
+/// Renders the form in which an invited user chooses a password.
+pub fn invitation() -> String {
+    let fields = html! {
+        p { "Choose a password with at least " (MIN_PASSWORD_LEN) " characters." }
+        label {
+            "New password"
+            input type="password" name="password" required minlength=(MIN_PASSWORD_LEN)
+                autocomplete="new-password";
+        }
+        label {
+            "Repeat the password"
+            input #repeated type="password" required autocomplete="new-password";
+        }
+        button.primary type="submit" { "Save and sign in" }
+    };
+    form_page("Welcome to Swarm", "invitation", &fields)
+}
+
+/// Renders the page that sends the provider's code, with the verifier that this tab has kept.
+pub fn callback() -> String {
+    form_page("Signing in", "callback", &html! { p { a href="/" { "Back to the sign-in page" } } })
+}
+
+fn form_page(title: &str, step: &str, fields: &Markup) -> String {
+    let content = html! {
+        link rel="stylesheet" href=(asset::url("login.css"));
+        // With the default method, a browser without scripts would put the password into the URL.
+        form #login method="post" action="/login" data-step=(step) {
+            p.danger role="alert" {}
+            (fields)
+        }
+        script src=(asset::url("login.js")) defer {}
+    };
+    minimal_page(title, &content)
+}

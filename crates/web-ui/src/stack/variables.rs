@@ -1,0 +1,66 @@
+//! The page for the variables of a stack. It shows their names, but never their values.
+
+use maud::{Markup, html};
+use swarm_rpc::GetStackResponse;
+
+use super::editor::previewed_form;
+use crate::permissions::Permissions;
+
+/// Renders the variables. A change is previewed and deployed if the user can edit the stack's
+/// files. Otherwise the change is only stored, which makes a followed stack sync.
+pub fn render(name: &str, stack: &GetStackResponse, permissions: &Permissions) -> Markup {
+    if !permissions.may_change(name) {
+        return html! {
+            @if stack.variables.is_empty() { p.muted { "The stack stores no variables." } }
+            @for variable in &stack.variables { p { code { (variable) } } }
+        };
+    }
+    if stack.follow.is_none() && !stack.sources.is_empty() {
+        return previewed_form(stack, &fields(name, stack));
+    }
+
+    html! {
+        form.fields #variables method="post" action="/stacks/variables" data-tab="variables" {
+            (fields(name, stack))
+            p.notice.danger role="alert" hidden {}
+            div.actions { button.primary type="submit" { "Save" } }
+            p.hint {
+                @if stack.follow.is_some() {
+                    "Unless following is suspended, the latest commit is deployed immediately."
+                } @else {
+                    "The values apply to the next deployment from the editor."
+                }
+            }
+        }
+    }
+}
+
+fn fields(name: &str, stack: &GetStackResponse) -> Markup {
+    html! {
+        input type="hidden" name="form" value="variables";
+        input type="hidden" name="stack" value=(name);
+        div.fields {
+            @for variable in &stack.variables {
+                div.variable {
+                    code { (variable) }
+                    input type="hidden" name="variable" value=(variable);
+                    input name="value" aria-label={ "New value of " (variable) }
+                        placeholder="Unchanged" autocomplete="off" spellcheck="false";
+                    label.option {
+                        input type="checkbox" name="remove_variable" value=(variable); "Remove"
+                    }
+                }
+            }
+            label {
+                "New variables"
+                textarea name="variables" rows="3" spellcheck="false" placeholder="NAME=VALUE" {}
+                small { "One per line." }
+            }
+        }
+        p.hint {
+            "A variable replaces " code { "${NAME}" } " in the Compose files. This page never shows \
+             a stored value, but every role can read the environment of a service. Pass a password \
+             to a service as a secret."
+        }
+    }
+}
