@@ -45,6 +45,17 @@ pub fn traefik() -> PathBuf {
     build_archive("traefik", "tests/images/traefik.sh")
 }
 
+/// The official images for which [`application`] has a stand-in.
+pub const APPLICATIONS: [&str; 4] = ["nginx:1.27", "nginx:1.28", "redis:7", "postgres:17"];
+
+/// Returns the path of the archive of one of the [`APPLICATIONS`], and builds it if necessary.
+pub fn application(name: &str) -> PathBuf {
+    let dir = workspace().join("target/images/applications");
+    let script = workspace().join("tests/images/applications.sh");
+    Outcome::run(Command::new("sh").arg(script).arg(&dir).arg(name)).ok();
+    dir.join(format!("{name}.tar"))
+}
+
 fn build_archive(name: &str, script: &str) -> PathBuf {
     // The threads of one process would share the temporary file.
     static BUILDING: Mutex<()> = Mutex::new(());

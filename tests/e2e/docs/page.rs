@@ -1,15 +1,15 @@
 //! Reads a Markdown page and runs its examples, by the conventions in `docs/README.md`.
 //!
 //! The commands of a page are the lines of its `console` blocks that start with `$ `. They run in
-//! one shell, in a directory that has the page's files. Each must exit with status 0. The sample
-//! output on the page is compared only if a test asks for it.
+//! one shell, in a directory that has the page's files. Each must exit with status 0, and print
+//! the sample output that follows it on the page.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Instant;
 
-use support::{Cluster, Outcome, binary, find_tool, workspace};
+use support::{APPLICATIONS, Cluster, Outcome, application, binary, find_tool, workspace};
 use tempfile::TempDir;
 
 /// Languages of the blocks that are saved as files if their first line is `# NAME`.
@@ -82,10 +82,20 @@ impl Page {
     /// Runs the commands, connected to m1 as in the tutorial. Returns the commands and their
     /// output, and panics if one fails.
     pub fn run(&self, cluster: &Cluster) -> String {
+        self.load_images(cluster);
+
         let mut shell = self.shell("eval \"$(swarmctl lab env m1)\"");
         shell.env("SWARM_LAB", cluster.lab().name());
         shell.env("SWARM_LAB_ROOT", cluster.lab().dir().parent().unwrap());
         self.run_shell(&mut shell)
+    }
+
+    /// Loads a stand-in for each official image that the page names.
+    fn load_images(&self, cluster: &Cluster) {
+        for name in APPLICATIONS.into_iter().filter(|name| self.text.contains(name)) {
+            let archive = application(name).display().to_string();
+            cluster.ctl("m1", &["image", "load", "-q", "-i", &archive]).ok();
+        }
     }
 
     /// Returns a shell that runs `setup` and then the commands. It is connected to no cluster.
@@ -110,7 +120,8 @@ impl Page {
         shell
     }
 
-    /// Runs a shell from [`Self::shell`]. Returns its output, and panics if a command fails.
+    /// Runs a shell from [`Self::shell`]. Returns its output, and panics if a command fails or
+    /// does not print its sample output.
     pub fn run_shell(&self, shell: &mut Command) -> String {
         let start = Instant::now();
         let outcome = Outcome::run(shell);
@@ -118,16 +129,18 @@ impl Page {
         eprintln!("{}: {:.1?}\n{}", self.path, start.elapsed(), outcome.stdout);
         let last_command = outcome.stdout.rsplit("\n$ ").next().unwrap_or_default();
         assert_eq!(outcome.code, Some(0), "{}: a command failed: {last_command}", self.path);
+
+        self.assert_sample_output(&outcome.stdout);
         outcome.stdout
     }
 
     /// Asserts that each command has printed the sample lines that follow it on the page. `…`
     /// stands for any text, and the width of columns is ignored.
-    pub fn assert_sample_output(&self, output: &str) {
+    fn assert_sample_output(&self, output: &str) {
         let mut sections = output.split("\n$ ").skip(1);
         let mut printed = String::new();
 
-        for line in console_lines(&self.text) {
+        for line in console_lines(&self.text).filter(|line| *line != INTERRUPT) {
             if line.starts_with("$ ") {
                 let section = sections.next().expect("each command should have run");
                 let (_command, text) = section.split_once('\n').unwrap_or_default();
