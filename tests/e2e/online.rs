@@ -149,7 +149,7 @@ fn back_up_and_restore(cluster: &Cluster, stack: &str, database: &Database) {
     wait_for_output("the database starts", "1", || query("SELECT 1"));
 
     query("CREATE TABLE t (i int); INSERT INTO t VALUES (1)").ok();
-    let output = cluster.ctl("m1", &["volume", "backup", &volume]).ok();
+    let output = cluster.ctl("m1", &["volume", "backup", "create", &volume]).ok();
     assert!(output.contains("dump"), "{output}");
     query("INSERT INTO t VALUES (2)").ok();
 
