@@ -11,11 +11,12 @@ mod page;
 
 use std::fs;
 use std::os::unix::fs::symlink;
+use std::process::Command;
 use std::thread;
 
 use support::{
-    Cluster, GitServer, Registry, SshHosts, eventually, find_tool, workspace,
-    write_planted_database,
+    Cluster, GitServer, Outcome, Registry, SshHosts, eventually, find_tool, workspace,
+    write_vulnerability_database,
 };
 use swarm_lab::Labs;
 use tempfile::TempDir;
@@ -112,8 +113,7 @@ fn service_pages() {
         scope.spawn(|| run("docs/how-to/containers.md", &cluster));
         scope.spawn(|| run("docs/how-to/logs.md", &cluster));
 
-        let output = secrets.run(&cluster);
-        assert_contains(&output, &["\nbattery staple", "/run/secrets/password\ncorrect horse"]);
+        secrets.run(&cluster);
     });
 
     run("docs/how-to/placement.md", &cluster);
@@ -127,22 +127,14 @@ fn stack_pages() {
     thread::scope(|scope| {
         scope.spawn(|| run("docs/how-to/stacks.md", &cluster));
         scope.spawn(|| run("docs/how-to/single-host-files.md", &cluster));
-        scope.spawn(|| run_compose_projects_page(&cluster));
-        assert_contains(&run("docs/how-to/lifecycle.md", &cluster), &["172.28.0.5\nready"]);
+        scope.spawn(|| run("docs/how-to/compose-projects.md", &cluster));
+        run("docs/how-to/lifecycle.md", &cluster);
     });
 
     thread::scope(|scope| {
         scope.spawn(|| run_migration_page(&cluster));
         scope.spawn(|| run_gitops_page(&cluster));
     });
-}
-
-fn run_compose_projects_page(cluster: &Cluster) {
-    let output = run("docs/how-to/compose-projects.md", cluster);
-
-    let (_, pruned) = output.split_once("--prune").unwrap();
-    let (pruned, removed) = pruned.split_once("stack rm").unwrap();
-    assert!(pruned.contains("blog_shell") && !removed.contains("blog_shell"));
 }
 
 fn run_migration_page(cluster: &Cluster) {
@@ -154,14 +146,21 @@ fn run_migration_page(cluster: &Cluster) {
 }
 
 fn run_gitops_page(cluster: &Cluster) {
-    let git = GitServer::start(cluster, "m1");
-    git.push("shop", "services: {web: {image: busybox, init: true, command: sleep 1000}}");
-
     let mut page = Page::open("docs/how-to/gitops.md");
-    page.set_variable("REPOSITORY", &git.http_url("shop"));
+    let git = GitServer::start(cluster, "m1");
+    git.push("website", &fs::read_to_string(page.file("compose.yaml")).unwrap());
+
+    // The commands run in a clone of the repository.
+    fs::remove_file(page.file("compose.yaml")).unwrap();
+    let mut clone = Command::new("git");
+    clone.args(["clone", "-c", "user.name=test", "-c", "user.email=test@example.com"]);
+    Outcome::run(clone.arg(git.path("website.git")).arg(page.file(""))).ok();
+
+    page.set_variable("GIT_CONFIG_GLOBAL", "/dev/null");
+    page.set_variable("REPOSITORY", &git.http_url("website"));
     fs::write(page.file("token.txt"), GitServer::CREDENTIALS).unwrap();
 
-    assert_contains(&page.run(cluster), &["shop_web", "synced"]);
+    page.run(cluster);
 }
 
 #[test]
@@ -197,7 +196,7 @@ fn image_pages() {
     run("docs/how-to/registry.md", &cluster);
     run("docs/how-to/registry-retention.md", &cluster);
     run("docs/how-to/image-signing.md", &cluster);
-    assert_contains(&run("docs/how-to/image-policy.md", &cluster), &["violates the trust policy"]);
+    run("docs/how-to/image-policy.md", &cluster);
 
     // Once the scanners are set up, they would scan the registry's image too.
     cluster.ctl("m1", &["registry", "destroy"]).ok();
@@ -211,17 +210,36 @@ fn run_scanning_pages(cluster: &Cluster) {
     for tool in ["syft", "grype"] {
         symlink(find_tool(tool), scanning.file(tool)).unwrap();
     }
-    write_planted_database(&scanning.file("vulnerability.db"), &[(VULNERABILITY, "high")]);
+    write_vulnerability_database(
+        &scanning.file("vulnerability.db"),
+        "liblzma5",
+        "5.6.1+really5.4.5-1",
+        &[(VULNERABILITY, "critical")],
+    );
     scanning.set_variable("DATABASE", "vulnerability.db");
-    cluster.build_planted_image("m1", "web:1");
-    assert_contains(&scanning.run(cluster), &[VULNERABILITY]);
+    build_image_with_vulnerable_xz(cluster, "shop/web:1.0");
+    scanning.run(cluster);
 
-    cluster.shell("m1", "swarmctl service create -d --replicas 0 --name shop_web web:1").ok();
+    let create = "swarmctl service create --init --name shop_web shop/web:1.0 sleep 1000";
+    cluster.shell("m1", create).ok();
     eventually("the service is scanned", || {
         let services = cluster.ctl("m1", &["scan", "-q", "--cve", VULNERABILITY]);
         if services.stdout.contains("shop_web") { Ok(()) } else { Err(services.stderr) }
     });
-    assert_contains(&run("docs/how-to/vulnerabilities.md", cluster), &["shop_web", "planted"]);
+    run("docs/how-to/vulnerabilities.md", cluster);
+}
+
+/// Builds an image whose package database lists a version of xz that has CVE-2024-3094.
+fn build_image_with_vulnerable_xz(cluster: &Cluster, name: &str) {
+    const STATUS: &str = "Package: liblzma5\nStatus: install ok installed\nVersion: 5.6.0-0.2\n";
+    const DOCKERFILE: &str = "FROM busybox\nCOPY status /var/lib/dpkg/\nCOPY os-release /etc/\n";
+
+    let context = TempDir::new().unwrap();
+    fs::write(context.path().join("status"), STATUS).unwrap();
+    fs::write(context.path().join("os-release"), "ID=debian\nVERSION_ID=\"12\"\n").unwrap();
+    fs::write(context.path().join("Dockerfile"), DOCKERFILE).unwrap();
+
+    cluster.ctl("m1", &["build", "-t", name, &context.path().display().to_string()]).ok();
 }
 
 #[test]

@@ -51,7 +51,7 @@ pub use http::{HttpConnection, HttpResponse, fetch, get};
 pub use image::{APPLICATIONS, application, busybox, databases, etcd, mongodb, postgres, traefik};
 pub use isolation::isolate_network;
 pub use kernel_state::check_kernel_state;
-pub use planted::write_planted_database;
+pub use planted::write_vulnerability_database;
 pub use receiver::{Receiver, Recorder};
 pub use registry::{AuthRegistry, REGISTRY_ADDR, Registry};
 pub use relay::Relay;

@@ -33,16 +33,21 @@ impl Cluster {
     pub fn import_planted_database(&self, node: &str, vulnerabilities: &[(&str, &str)]) {
         let dir = TempDir::new().expect("failed to create temp directory");
         let file = dir.path().join("vulnerability.db");
-        write_planted_database(&file, vulnerabilities);
+        write_vulnerability_database(&file, "planted", "1.0-2", vulnerabilities);
         self.ctl(node, &["scan", "db", "import", &file.display().to_string()]).ok();
     }
 }
 
-/// Writes the database that [`Cluster::import_planted_database`] imports.
-pub fn write_planted_database(file: &Path, vulnerabilities: &[(&str, &str)]) {
+/// Writes a Grype database with vulnerabilities, given by ID and severity, of a Debian 12 package.
+pub fn write_vulnerability_database(
+    file: &Path,
+    package: &str,
+    fixed_version: &str,
+    vulnerabilities: &[(&str, &str)],
+) {
     let mut sql = format!("{SCHEMA}INSERT INTO db_metadata VALUES (datetime('now'), 6, 1, 4);");
     for (n, (id, severity)) in (1..).zip(vulnerabilities) {
-        let row = format!("{n}, '{id}', '{severity}', 'planted', '1.0-2'");
+        let row = format!("{n}, '{id}', '{severity}', '{package}', '{fixed_version}'");
         sql += &format!("INSERT INTO advisories VALUES ({row});");
     }
 
