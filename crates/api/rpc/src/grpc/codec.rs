@@ -1,7 +1,7 @@
 //! A Protobuf codec that does not depend on the type of the messages that it sends.
 
 use prost::Message;
-use prost::bytes::{Buf, Bytes};
+use prost::bytes::{Buf, BufMut, Bytes};
 use tonic::Status;
 use tonic::codec::{DecodeBuf, Decoder, EncodeBuf, Encoder};
 
@@ -14,15 +14,28 @@ impl Outgoing {
     pub fn new<M: Message + 'static>(message: M) -> Self {
         Self(Box::new(message))
     }
+
+    pub(super) fn encoded_len(&self) -> usize {
+        self.0.length()
+    }
+
+    pub(super) fn append_to(&self, buffer: &mut Vec<u8>) {
+        self.0.append_to(buffer);
+    }
 }
 
 trait Encode: Send + Sync {
-    fn encode_into(&self, buffer: &mut EncodeBuf<'_>) -> Result<(), prost::EncodeError>;
+    fn length(&self) -> usize;
+    fn append_to(&self, buffer: &mut Vec<u8>);
 }
 
 impl<M: Message> Encode for M {
-    fn encode_into(&self, buffer: &mut EncodeBuf<'_>) -> Result<(), prost::EncodeError> {
-        self.encode(buffer)
+    fn length(&self) -> usize {
+        self.encoded_len()
+    }
+
+    fn append_to(&self, buffer: &mut Vec<u8>) {
+        self.encode_raw(buffer);
     }
 }
 
@@ -102,6 +115,10 @@ impl Encoder for OutgoingEncoder {
     type Error = Status;
 
     fn encode(&mut self, message: Outgoing, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        message.0.encode_into(buffer).map_err(|error| Status::internal(error.to_string()))
+        // Encoding directly into `buffer` would compile the encoder of every message type again.
+        let mut data = Vec::with_capacity(message.encoded_len());
+        message.append_to(&mut data);
+        buffer.put_slice(&data);
+        Ok(())
     }
 }

@@ -3,16 +3,15 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 
 use prost::Message;
 use swarm_api::version::MinorVersion;
 use tonic::codegen::tokio_stream::{Stream, StreamExt};
 use tonic::codegen::{BoxFuture, BoxStream, Bytes, http};
-use tonic::server::Grpc;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::codec::{Codec, Outgoing, decode, decode_strictly};
+use super::response;
 use crate::version_skew::{self, UnknownFields};
 
 pub type HttpRequest = http::Request<tonic::body::Body>;
@@ -24,6 +23,9 @@ type Method<S, I, O> = fn(Arc<S>, Request<I>) -> BoxFuture<Response<O>, Status>;
 
 /// The future response of any method. On the wire, a single message is a stream of length one.
 type Reply = BoxFuture<Response<BoxStream<Outgoing>>, Status>;
+
+/// A method with the input `I`. It fails immediately if the request is invalid.
+type Handler<I> = Box<dyn FnOnce(Request<I>) -> Result<Reply, Status> + Send>;
 
 /// The output of a method that returns a stream of `M`.
 pub trait ResponseStream<M>: Stream<Item = Result<M, Status>> + Send + 'static {}
@@ -49,8 +51,8 @@ pub fn unary<S: Send + Sync + 'static>(
     service: Arc<S>,
     method: Method<S, impl Message + Default + 'static, impl Message + 'static>,
 ) -> HttpFuture {
-    let call = move |request| Ok(reply_once(method(service.clone(), decode_request(request)?)));
-    serve_message(limits, request, Handler(Box::new(call)))
+    let call = move |request| Ok(reply_once(method(service, decode_request(request)?)));
+    serve_message(limits, request, Box::new(call))
 }
 
 /// Serves a call with one request message and a stream of responses.
@@ -60,8 +62,8 @@ pub fn server_streaming<S: Send + Sync + 'static, M: Message + 'static>(
     service: Arc<S>,
     method: Method<S, impl Message + Default + 'static, impl ResponseStream<M>>,
 ) -> HttpFuture {
-    let call = move |request| Ok(reply_many(method(service.clone(), decode_request(request)?)));
-    serve_message(limits, request, Handler(Box::new(call)))
+    let call = move |request| Ok(reply_many(method(service, decode_request(request)?)));
+    serve_message(limits, request, Box::new(call))
 }
 
 /// Serves a call with a stream of requests and one response message.
@@ -71,8 +73,8 @@ pub fn client_streaming<S: Send + Sync + 'static>(
     service: Arc<S>,
     method: Method<S, Streaming<impl Message + Default + 'static>, impl Message + 'static>,
 ) -> HttpFuture {
-    let call = move |request| Ok(reply_once(method(service.clone(), request)));
-    serve_stream(limits, request, Handler(Box::new(call)))
+    let call = move |request| Ok(reply_once(method(service, request)));
+    serve_stream(limits, request, Box::new(call))
 }
 
 /// Serves a call with a stream in each direction.
@@ -82,8 +84,8 @@ pub fn streaming<S: Send + Sync + 'static, M: Message + 'static>(
     service: Arc<S>,
     method: Method<S, Streaming<impl Message + Default + 'static>, impl ResponseStream<M>>,
 ) -> HttpFuture {
-    let call = move |request| Ok(reply_many(method(service.clone(), request)));
-    serve_stream(limits, request, Handler(Box::new(call)))
+    let call = move |request| Ok(reply_many(method(service, request)));
+    serve_stream(limits, request, Box::new(call))
 }
 
 /// Responds with `Unimplemented`.
@@ -115,9 +117,8 @@ fn serve_message(limits: Limits, mut request: HttpRequest, handler: Handler<Byte
         Err(status) => return respond_with(status),
     }
 
-    let grpc = Grpc::new(Codec::raw());
-    let mut grpc = grpc.apply_max_message_size_config(limits.request, limits.response);
-    Box::pin(async move { Ok(grpc.server_streaming(handler, request).await) })
+    let request = open_request(limits, request, Codec::raw());
+    respond(limits, Box::pin(async move { handler(read_message(request).await?)?.await }))
 }
 
 fn serve_stream<M: Message + Default + 'static>(
@@ -131,9 +132,38 @@ fn serve_stream<M: Message + Default + 'static>(
         Err(status) => return respond_with(status),
     };
 
-    let grpc = Grpc::new(codec);
-    let mut grpc = grpc.apply_max_message_size_config(limits.request, limits.response);
-    Box::pin(async move { Ok(grpc.streaming(handler, request).await) })
+    let request = open_request(limits, request, codec);
+    respond(limits, Box::pin(async move { handler(request)?.await }))
+}
+
+fn open_request<T: 'static>(
+    limits: Limits,
+    request: HttpRequest,
+    codec: Codec<T>,
+) -> Request<Streaming<T>> {
+    let compression = None;
+    let decode_body = |body| Streaming::new_request(codec, body, compression, limits.request);
+    Request::from_http(request.map(decode_body))
+}
+
+/// Reads the only message of a request, and waits for the end of the request.
+async fn read_message(request: Request<Streaming<Bytes>>) -> Result<Request<Bytes>, Status> {
+    let (metadata, extensions, mut messages) = request.into_parts();
+    let Some(message) = messages.message().await? else {
+        return Err(Status::internal("the request has no message"));
+    };
+
+    messages.trailers().await?;
+    Ok(Request::from_parts(metadata, extensions, message))
+}
+
+fn respond(limits: Limits, reply: Reply) -> HttpFuture {
+    Box::pin(async move {
+        Ok(match reply.await {
+            Ok(messages) => response::encode(messages, limits.response),
+            Err(status) => status.into_http(),
+        })
+    })
 }
 
 fn decode_request<M: Message + Default>(request: Request<Bytes>) -> Result<Request<M>, Status> {
@@ -159,21 +189,4 @@ fn reply_many<M: Message + 'static>(
 
 fn erase_stream<M: Message + 'static>(messages: impl ResponseStream<M>) -> BoxStream<Outgoing> {
     Box::pin(messages.map(|message| message.map(Outgoing::new)))
-}
-
-/// A method in the form that tonic calls. It fails immediately if the request is invalid.
-struct Handler<I>(Box<dyn Fn(Request<I>) -> Result<Reply, Status> + Send>);
-
-impl<I> tower::Service<Request<I>> for Handler<I> {
-    type Response = Response<BoxStream<Outgoing>>;
-    type Error = Status;
-    type Future = Reply;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Status>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, request: Request<I>) -> Reply {
-        (self.0)(request).unwrap_or_else(|status| Box::pin(async { Err(status) }))
-    }
 }

@@ -19,8 +19,8 @@ use crate::assignments::peer_list::{self, PeerList};
 use crate::assignments::shared_item::{self, KnownDigests, SharedItem};
 use crate::assignments::{AssignmentKey, Scope, removal_assignment};
 
-/// Maximum encoded size of the changes in an incremental message, in bytes. tonic's buffer for a
-/// stream never shrinks, so the leader retains a multiple of the largest message for every node.
+/// Maximum encoded size of the changes in an incremental message, in bytes. The leader holds a few
+/// messages for every node that is slow to receive them.
 const MAX_MESSAGE_BYTES: usize = 32 << 10;
 
 /// State of one assignments stream.
