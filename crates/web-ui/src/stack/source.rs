@@ -40,8 +40,8 @@ pub fn missing_reason(stack: &GetStackResponse, revision: u64) -> &'static str {
     match found {
         None if stack.follow.is_some() => "No commit has been deployed yet.",
         Some(revision) if !revision.author.is_empty() => {
-            "Compose files can contain credentials, so only admins and the client that deployed \
-             them can read them."
+            "Only admins and the stack's operators can read its Compose files. Files with the \
+             credentials of a volume, a route or a log receiver are hidden from operators too."
         }
         _ => "The stack was deployed by a Docker client, which does not send its Compose files.",
     }

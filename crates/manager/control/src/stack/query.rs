@@ -6,6 +6,7 @@ use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_raft_store::View;
 use swarm_rpc::prelude::*;
+use swarm_spec::volume_credentials::redacted_spec;
 
 use super::{diff, drift, manifest, outcome, revision};
 use crate::context::ControlContext;
@@ -72,11 +73,8 @@ pub async fn get(
         }
     };
 
-    // Only admins and the client that sent the Compose files may read them.
-    let readable_sources = match (with_sources, restricted_client(context.client.as_ref())) {
-        (Some(manifest), Some(client)) if client.id != manifest.source_client_id => None,
-        _ => with_sources,
-    };
+    let readable_sources =
+        with_sources.filter(|manifest| may_read_sources(context.client.as_ref(), stack, manifest));
 
     let networks = objects.networks.iter().filter_map(|spec| spec.annotations.as_ref());
     Ok(GetStackResponse {
@@ -92,6 +90,19 @@ pub async fn get(
         sources: readable_sources.map(|manifest| manifest.sources.clone()).unwrap_or_default(),
         profiles: readable_sources.map(|manifest| manifest.profiles.clone()).unwrap_or_default(),
     })
+}
+
+/// Returns whether `client` may read the Compose files of a revision. The operators of a stack share
+/// the files, so that Anna can edit what Bob has deployed. That does not apply to a file with a
+/// credential that only admins see, such as the password of a CIFS volume.
+fn may_read_sources(client: Option<&ApiClient>, stack: &str, manifest: &StackManifest) -> bool {
+    let Some(client) = restricted_client(client) else { return true };
+    if client.id == manifest.source_client_id {
+        return true;
+    }
+
+    let mut specs = manifest.services.iter().filter_map(|service| service.spec.as_ref());
+    client.may_change(stack) && specs.all(|spec| redacted_spec(spec) == *spec)
 }
 
 fn revisions_with_images(view: &View, stack: &Stack) -> Vec<StackRevision> {

@@ -96,6 +96,17 @@ async fn admin_rollback_keeps_restrictions_of_operator_service() {
 }
 
 #[tokio::test]
+async fn only_operators_of_the_stack_read_the_sources_of_an_admin() {
+    let (root, mut operator) = root_and_shop_operator().await;
+    deploy(&root, shop("a", "b")).await.unwrap();
+    assert_eq!(get(&operator).await.sources.len(), 1);
+    assert_eq!(get(&viewer(&root)).await.sources.len(), 0);
+
+    operator.client.as_mut().unwrap().stacks = vec!["blog".into()];
+    assert_eq!(get(&operator).await.sources.len(), 0);
+}
+
+#[tokio::test]
 async fn stack_history_hides_credentials_and_sources() {
     let (root, operator) = root_and_shop_operator().await;
     deploy(&operator, shop("a", "b")).await.unwrap();
