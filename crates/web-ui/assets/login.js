@@ -8,11 +8,18 @@ if (document.body.dataset.pageKey) storePageKey(document.body.dataset.pageKey);
 
 const form = document.querySelector("#login");
 
+// The token of an invitation is NAME.SECRET.
+if (form?.dataset.step === "invitation") form.querySelector("#invited-name").value = location.hash.slice(1).replace(/\.?[^.]*$/, "");
+
 function showError(message) {
+  form.ariaBusy = null;
   form.querySelector("[role=alert]").textContent = `${message[0].toUpperCase()}${message.slice(1)}.`;
 }
 
 async function signIn(fields) {
+  // A second request would find the invitation used, and show an error after the first has succeeded.
+  if (form.ariaBusy) return;
+  form.ariaBusy = "true";
   try {
     const body = new URLSearchParams(fields);
     const response = await fetch("/login", { method: "POST", headers: { "x-swarm-page": "1" }, body });

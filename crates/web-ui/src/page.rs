@@ -256,8 +256,6 @@ pub fn minimal_page(title: &str, content: &Markup) -> String {
 }
 
 /// Renders the page that stores the page key (the session's CSRF token) and redirects to `/`.
-/// An HTTP redirect does not work, because browsers omit a `SameSite=Strict` cookie after a
-/// cross-site navigation.
 pub fn post_login_page(page_key: &str) -> String {
     let page = html! {
         (DOCTYPE)

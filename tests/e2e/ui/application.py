@@ -119,8 +119,7 @@ def restore_backup(page, site, directory):
 
     click(page, "Restore…")
     submit_dialog(page, "Restore", "Restoring notes_data")
-    click(page, "notes_data")
-    expect(page.locator("tbody tr", has_text=re.compile("^restore"))).to_contain_text("succeeded")
+    expect(page.locator(".properties")).to_contain_text("Restored")
     wait_for_site(page, site)
     assert visit() == 2
 

@@ -211,6 +211,7 @@ def log_in(page, address, file):
     if file.exists():
         page.goto(f"{address}login/invitation#{file.read_text().strip().split('#')[1]}")
         file.unlink()
+        expect(page.get_by_label("Name")).to_have_value(file.stem)
         page.get_by_label("New password").fill(PASSWORD)
         page.get_by_label("Repeat the password").fill(PASSWORD)
     else:
@@ -228,7 +229,8 @@ def test_login(page, address, file):
     page.get_by_role("button", name="Log out").click()
     expect(page.get_by_role("heading", name="Sign in")).to_be_visible()
     log_in(page, address, file)
-    click(page, "Cluster", "m1")
+    page.goto(f"data:text/html,<a href={address}>A link on another site</a>")
+    click(page, "A link on another site", "Cluster", "m1")
     expect(page.locator("#overview")).to_contain_text("manager (leader)")
     expect(page.locator(".account")).to_contain_text("reader viewer")
     expect(page.locator("main button[data-action]")).to_have_count(0)

@@ -251,8 +251,9 @@ async fn log_out(State(server): State<Server>, headers: HeaderMap) -> Response {
         .into_response()
 }
 
-/// Returns the `Set-Cookie` value for a session. `Secure` requires TLS.
+/// Returns the `Set-Cookie` value for a session. `Secure` requires TLS. With `SameSite=Strict`, a
+/// link in a chat or an alert would lead to the sign-in page. The cookie alone changes nothing.
 fn session_cookie_header(server: &Server, value: &str) -> String {
     let secure = if server.0.authenticator.is_some() { "; Secure" } else { "" };
-    format!("{}={value}; Path=/; HttpOnly; SameSite=Strict{secure}", server.0.cookie_name)
+    format!("{}={value}; Path=/; HttpOnly; SameSite=Lax{secure}", server.0.cookie_name)
 }

@@ -98,7 +98,7 @@ pub(super) fn form(
         input type="hidden" name="form" value="settings";
         input type="hidden" name="stack" value=(stack);
         input type="hidden" name="service" value=(service);
-        div.fields {
+        div.fields.panel.service-settings {
             @for (name, label, hint) in INPUTS {
                 label {
                     (label)
@@ -107,6 +107,8 @@ pub(super) fn form(
                     small { (hint) }
                 }
             }
+        }
+        div.fields.panel {
             h2 { "Environment variables" }
             div #environment {
                 @for (setting, value) in &file.settings {
@@ -117,8 +119,6 @@ pub(super) fn form(
             }
             div.actions { button #add-row-button type="button" { "Add a variable" } }
             template #row-template { (environment_row("", "")) }
-        }
-        div.fields {
             p.hint {
                 "This form edits " a href=(Section::Edit.url(stack, 0)) { (file.file) }
                 " and keeps its comments."

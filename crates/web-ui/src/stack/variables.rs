@@ -39,7 +39,7 @@ fn fields(name: &str, stack: &GetStackResponse) -> Markup {
     html! {
         input type="hidden" name="form" value="variables";
         input type="hidden" name="stack" value=(name);
-        div.fields {
+        div.fields.panel {
             @for variable in &stack.variables {
                 div.variable {
                     code { (variable) }
@@ -58,9 +58,9 @@ fn fields(name: &str, stack: &GetStackResponse) -> Markup {
             }
         }
         p.hint {
-            "A variable replaces " code { "${NAME}" } " in the Compose files. This page never shows \
-             a stored value, but every role can read the environment of a service. Pass a password \
-             to a service as a secret."
+            "A variable replaces " code { "${NAME}" } " in the Compose files. The values are stored \
+             like secrets, but every role can read the environment of a service. To hide a \
+             password, pass it to the service as a secret."
         }
     }
 }

@@ -72,7 +72,8 @@ fn replace_invitation(
     user.digest.clear();
     let id = user.id.clone();
 
-    let token = random_id();
+    // The page shows the name, which the user and a password manager need for the next sign-in.
+    let token = format!("{name}.{}", random_id());
     let credential = UserCredential {
         invitation_digest: sha256(&token),
         invitation_expires_at: Some((now + INVITATION_LIFETIME).into()),

@@ -32,6 +32,7 @@ pub fn sign_in(single_sign_on: Option<&SingleSignOn>) -> String {
 pub fn invitation() -> String {
     let fields = html! {
         p { "Choose a password with at least " (MIN_PASSWORD_LEN) " characters." }
+        label { "Name" input #invited-name readonly autocomplete="username"; }
         label {
             "New password"
             input type="password" name="password" required minlength=(MIN_PASSWORD_LEN)

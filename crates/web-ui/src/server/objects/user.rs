@@ -95,6 +95,7 @@ fn invite_button() -> Markup {
         }
     };
 
+    let permissions_hint = "For an operator's stacks, as in: domain=shop.example.com, port=8080";
     let url = "/users/invite".to_owned();
     let button = FormButton { verb: "Invite user", title: "Invite a user", url, class: "primary" };
     button.render(&html! {
@@ -102,7 +103,7 @@ fn invite_button() -> Markup {
         (required_field("Name", "name", ""))
         (field("Role", "", &roles))
         (optional_field("Stacks", "stacks", "Required for an operator, as in: shop, blog"))
-        (optional_field("Permissions", "allow", "For an operator's stacks, as in: builds, port=8080"))
+        (optional_field("Permissions", "allow", permissions_hint))
     })
 }
 

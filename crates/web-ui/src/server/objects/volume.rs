@@ -3,7 +3,7 @@
 
 use axum::extract::{Form, Path, Query};
 use maud::{Markup, html};
-use swarm_api::{BackupTarget, Volume, VolumePhase};
+use swarm_api::{BackupTarget, Volume, VolumeOperationKind, VolumePhase};
 use swarm_client::call;
 use swarm_client::engine::{Engine, api_path};
 use swarm_client::volume::phase_name;
@@ -120,6 +120,10 @@ fn overview(cluster: &ClusterState, summary: &VolumeSummary) -> Markup {
     let volume = summary.volume.as_ref();
     let backup = volume.and_then(|volume| volume.backup.clone()).unwrap_or_default();
     let last = backup.last.unwrap_or_default();
+    let restore = volume.iter().flat_map(|volume| &volume.history).rfind(|operation| {
+        operation.kind() == VolumeOperationKind::Restore
+            && operation.phase() == VolumePhase::Succeeded
+    });
     let services: Vec<Markup> = summary.services.iter().map(|name| link("service", name)).collect();
     let node = match cluster.nodes.get(&summary.node_id) {
         Some(node) => node_link(node),
@@ -134,6 +138,7 @@ fn overview(cluster: &ClusterState, summary: &VolumeSummary) -> Markup {
             ("Driver", text(&summary.driver)),
             ("Services", used_by(&services)),
             ("Last backup", ago(last.created_at.as_ref())),
+            ("Restored", ago(restore.and_then(|restore| restore.phase_changed_at.as_ref()))),
             ("Schedule", text(&backup.schedule)),
             ("Next backup", time_element(backup.next_backup_at.as_ref())),
             ("Verified", ago(backup.verified_at.as_ref())),
