@@ -1,6 +1,7 @@
 //! Services and the swarm API.
 
-use support::docker::DockerCli;
+use serde_json::json;
+use support::docker::{Docker, DockerCli};
 
 use super::start_host;
 
@@ -39,8 +40,12 @@ fn services_and_swarm_settings_behave_as_in_docker() {
     let error = docker(&format!("{create} -e 'A={{{{.Service.Labels.none}}}}' busybox")).failure();
     assert!(error.contains("map has no entry for key"), "{error}");
 
+    // The CLI looks up only swarm networks, so it would not send this request.
     docker("network create local").ok();
-    let error = docker(&format!("{create} --network local busybox")).failure();
+    let task = json!({"ContainerSpec": {"Image": "busybox"}, "Networks": [{"Target": "local"}]});
+    let api = Docker::new(&cluster.docker_socket("m1"));
+    let response = api.post("/services/create", &json!({"TaskTemplate": task})).unwrap();
+    let error = response.body["message"].to_string();
     assert!(error.contains("The network local cannot be used with services"), "{error}");
     docker("create --name idle --network local busybox true").ok();
     let error = docker("network disconnect bridge idle").failure();

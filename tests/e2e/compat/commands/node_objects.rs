@@ -37,7 +37,7 @@ pub const CONTAINERS: &[Step] = &[
     Query("diff box_1"),
     Change("export box_1", "tar -xOf out a", "a"),
     Change("commit box_1 copy:1", "docker run --rm copy:1 cat /a && docker rmi copy:1 >out", "a"),
-    Change("container update --pids-limit 50 box_1",
+    Change("update --pids-limit 50 box_1",
         "docker inspect -f '{{.HostConfig.PidsLimit}}' box_1", "50"),
     Change("pause box_1", STATUS, "paused"),
     Change("unpause box_1", STATUS, "running"),
