@@ -36,7 +36,7 @@ const ONLINE: &str = "online";
 const SUBJECTS: &[(&str, &[&str])] = &[
     ("arm64", &["xtask/src/architecture.rs", "xtask/src/release*", "xtask/src/vm/arm64.rs"]),
     ("clients", &["crates/*windows*", "tests/e2e/windows*", "xtask/src/release/clients.rs"]),
-    ("docker-lab", &["crates/ctl/lab/src/docker*", "deploy/image", "tests/e2e/docker_lab*"]),
+    ("docker-lab", &["crates/lab/src/docker*", "deploy/image", "tests/e2e/docker_lab*"]),
     ("online-stand-ins", &["tests/e2e/online*", "tests/images/stand-ins.sh"]),
     ("repositories", &["tests/e2e/package*", "xtask/src/package*", "xtask/src/release*"]),
 ];
