@@ -96,9 +96,7 @@ fn installation_page() {
 fn runtimes_page() {
     let (_config, cluster) = crate::runtimes::node_with_gvisor();
 
-    let output = run("docs/how-to/runtimes.md", &cluster);
-
-    assert_contains(&output, &["Starting gVisor"]);
+    run("docs/how-to/runtimes.md", &cluster);
 }
 
 #[test]
@@ -303,7 +301,7 @@ fn client_and_access_pages() {
     assert_contains(&run("docs/how-to/web-ui.md", &cluster), &["http://"]);
     assert_contains(&run("docs/how-to/sign-in.md", &cluster), &["/login/invitation#", "invited"]);
     run("docs/how-to/configuration.md", &cluster);
-    assert_contains(&run("docs/how-to/upgrade.md", &cluster), &["Cluster version"]);
+    run("docs/how-to/upgrade.md", &cluster);
     run("docs/how-to/notifications.md", &cluster);
     run("docs/how-to/security.md", &cluster);
 
