@@ -59,6 +59,12 @@ impl OciRuntime {
         self.path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"runsc"))
     }
 
+    /// Returns whether this is gVisor with its own network stack, which can run only containers
+    /// without a network.
+    pub fn has_own_network_stack(&self) -> bool {
+        self.is_gvisor() && !self.args.iter().any(|arg| arg == GVISOR_KERNEL_NETWORK)
+    }
+
     /// Returns the arguments that precede a subcommand. The configured ones override the defaults.
     pub fn global_args(&self) -> impl Iterator<Item = &str> {
         let defaults: &[&str] = if self.is_gvisor() { &GVISOR_FILE_ARGS } else { &[] };
@@ -80,8 +86,7 @@ impl OciRuntime {
         }
 
         let has_network = !matches!(plan.network, NetworkMode::None);
-        let uses_kernel_network = self.args.iter().any(|arg| arg == GVISOR_KERNEL_NETWORK);
-        if self.is_gvisor() && has_network && !uses_kernel_network {
+        if has_network && self.has_own_network_stack() {
             return Err(Unsupported::NetworkStack(self.name.clone()));
         }
         Ok(())

@@ -148,6 +148,13 @@ default-runtime = "runsc"
 }
 
 #[test]
+fn import_warns_about_the_network_stack_of_gvisor() {
+    let json = r#"{"runtimes": {"runsc": {"path": "/usr/bin/runsc"}}}"#;
+    let warnings = docker::convert(json).unwrap().warnings.concat();
+    assert!(warnings.contains("runsc: add --network=host"), "{warnings}");
+}
+
+#[test]
 fn import_warns_about_proxy_credentials() {
     let json = r#"{"proxies": {"https-proxy": "http://u:secret@proxy:3128"}}"#;
     let warnings = docker::convert(json).unwrap().warnings.concat();

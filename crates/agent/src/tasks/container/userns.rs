@@ -119,6 +119,10 @@ pub(super) fn select(
             let group = if mounts.may_share_sockets { Some(stack.to_owned()) } else { None };
             Ok(Selection::Private(UsernsConfig { host_ids: HostIds::None, group }))
         }
+        // The user has chosen the runtime's isolation instead, so there is no fallback to report.
+        _ if spec.is_some_and(|spec| spec.external_runtime().is_some()) => {
+            Ok(Selection::Host(None))
+        }
         Userns::Auto => Ok(select_automatically(task, user, mounts)),
         Userns::Host | Userns::Default => {
             if task.container().is_some_and(|container| container.userns() == Userns::Host) {
@@ -210,6 +214,15 @@ mod tests {
         assert_eq!(run(Userns::Host, Userns::Default), Ok(Selection::Host(Some(reason.clone()))));
         assert_eq!(run(Userns::Host, Userns::Host), Ok(Selection::Host(None)));
         assert_eq!(run(Userns::Private, Userns::Default), Err(CreateError::UserNamespace(reason)));
+    }
+
+    #[test]
+    fn external_runtime_is_not_reported_as_a_fallback() {
+        let container = ContainerSpec { runtime: "runsc".into(), ..ContainerSpec::default() };
+        let spec = TaskSpec { container: Some(container), ..TaskSpec::default() };
+        let task = Task { userns: Userns::Host.into(), spec: Some(spec.into()), ..Task::default() };
+
+        assert_eq!(select(&task, "", &MountFacts::default()), Ok(Selection::Host(None)));
     }
 
     #[test]

@@ -42,6 +42,17 @@ pub async fn run(
     let name = format!("{prefix}-run-{}", id::short(&service_id));
     let (spec, note) = spec::derive(&view, source, task, &name, &request);
 
+    // The node would refuse to attach the operator, and leave a job that nobody can use.
+    if restricted_client(context.client.as_ref()).is_some()
+        && let Some(runtime) = spec.task.as_ref().and_then(|task| task.external_runtime())
+    {
+        return Err(ApiError::Denied(format!(
+            "service {} uses runtime {runtime}, in which only admins can run commands: deploy the \
+             command as a job of the stack instead",
+            source.name()
+        )));
+    }
+
     // An admin's credentials must not pull an image that an operator has chosen.
     let has_other_repository = is_debug || changes_repository(source, &request.image);
     let is_foreign_image =

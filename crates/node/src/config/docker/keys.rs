@@ -6,11 +6,15 @@ use std::net::SocketAddr;
 use serde::{Deserialize, Serialize};
 use serde_json::{Result, Value, from_value};
 use swarm_api::runtime::is_external;
+use swarm_engine::OciRuntime;
 
 /// Reason for a key that has no specific one.
 pub const NO_EQUIVALENT: &str = "swarmd has no equivalent setting";
 /// Reason for a runtime such as `nvidia`.
 const BUILT_IN_RUNTIME: &str = "the built-in runtime has this name, and uses CDI for GPUs";
+/// Note for gVisor with its default arguments.
+const GVISOR_NETWORK: &str = "add --network=host to its arguments, or containers that have a \
+    network are rejected; they then use the TCP/IP stack of the host's kernel instead of gVisor's";
 /// Socket that Docker listens on by default.
 const DOCKER_SOCKET: &str = "/run/docker.sock";
 
@@ -170,7 +174,8 @@ fn runtimes(runtimes: Map<Runtime>) -> Vec<Outcome> {
     let mut entries = Strings::new();
 
     for (name, Runtime { path, args }) in runtimes {
-        let words = [vec![path], args.unwrap_or_default()].concat();
+        let args = args.unwrap_or_default();
+        let words = [vec![path.clone()], args.clone()].concat();
         if !is_external(&name) {
             outcomes.push(Outcome::Skipped(format!("{name}: {BUILT_IN_RUNTIME}")));
         } else if words.iter().any(|word| word.is_empty() || word.contains(char::is_whitespace)) {
@@ -178,6 +183,11 @@ fn runtimes(runtimes: Map<Runtime>) -> Vec<Outcome> {
             outcomes.push(Outcome::Skipped(reason));
         } else {
             entries.push(format!("{name}={}", words.join(" ")));
+
+            let runtime = OciRuntime { name, path: path.into(), args };
+            if runtime.has_own_network_stack() {
+                outcomes.push(Outcome::Note(format!("{}: {GVISOR_NETWORK}", runtime.name)));
+            }
         }
     }
 

@@ -239,6 +239,11 @@ async fn policy_decides_the_runtime() {
     let container = service.spec.unwrap().task.unwrap().container.unwrap();
     assert_eq!((container.runtime.as_str(), container.userns()), ("runsc", Userns::Default));
 
+    let one_off = RunOneOffRequest { target: "shop_web".into(), ..Default::default() };
+    let error = crate::service::one_off::run(&ci, one_off.clone()).await.unwrap_err();
+    assert!(error.to_string().contains("only admins can run commands"), "{error}");
+    crate::service::one_off::run(&root, one_off).await.unwrap();
+
     let error = update_policy(&root, require("")).await.unwrap_err();
     assert!(error.contains("while it has services"), "{error}");
 }
