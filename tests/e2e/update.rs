@@ -111,8 +111,8 @@ fn failed_update_rolls_back_when_configured(cluster: &Cluster) {
     let failed =
         cluster.shell("m1", &FAILING_UPDATE.replace("update ", "update --update-monitor 5s "));
     assert_eq!(failed.code, Some(1), "{failed:?}");
-    let expected = "service rolled back: update rolled back due to failure";
-    assert!(failed.stderr.contains(expected), "{failed:?}");
+    let expected = ["rolled back", "task: non-zero exit (1)"];
+    assert!(expected.iter().all(|text| failed.stderr.contains(text)), "{failed:?}");
     cluster.wait_running("m1", "web", 3);
     let state = "swarmctl service inspect --format '{{.UpdateStatus.State}}' web";
     assert_eq!(cluster.shell("m1", state).ok(), "rollback_completed");
@@ -133,7 +133,7 @@ fn invalid_image_or_command_keeps_old_task_running(cluster: &Cluster) {
     ] {
         let failed = cluster.shell("m1", &format!("swarmctl service update {invalid_flag} web"));
         assert_eq!(failed.code, Some(1), "{invalid_flag}: {failed:?}");
-        assert!(failed.stderr.contains("service update paused"), "{invalid_flag}: {failed:?}");
+        assert!(failed.stderr.contains("update paused"), "{invalid_flag}: {failed:?}");
         let running = cluster.running_tasks("m1", "web");
         assert_eq!(running.len(), 1, "{invalid_flag}: {running:?}");
         assert!(

@@ -57,8 +57,8 @@ pub fn format_cause(status: &Status) -> String {
 fn no_leader_message(status: &Status) -> String {
     let cause = format_cause(status);
     format!(
-        "the cluster has no leader{cause}: a majority of managers must be running and able to \
-         reach each other; run 'swarmctl info' to list them"
+        "the cluster has no leader: a majority of managers must be running and able to reach each \
+         other{cause}"
     )
 }
 
@@ -165,10 +165,7 @@ mod tests {
             ErrorReason::NoLeader.status(Code::Unavailable, format!("none: {cause}"), cause)
         };
         let message = no_leader_message(&no_leader("m2 is unreachable"));
-        assert!(
-            message.starts_with("the cluster has no leader (m2 is unreachable): "),
-            "{message}"
-        );
+        assert!(message.ends_with("reach each other (m2 is unreachable)"), "{message}");
         let message = no_leader_message(&no_leader(""));
         assert!(message.starts_with("the cluster has no leader: "), "{message}");
     }

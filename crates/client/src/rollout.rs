@@ -163,12 +163,13 @@ impl Waiter {
         warnings
     }
 
-    /// Returns the warning in the history of the service's previous version, or `None` if the managers
-    /// do not respond. The cached services have no history.
+    /// Returns the warning of the service's last successful revision, or `None` if the managers do
+    /// not respond. The cached services have no history.
     async fn previous_warning(&self, service_id: &str) -> Option<String> {
         let response = timeout(CONFIRM_TIMEOUT, self.client.get_service(service_id)).await;
-        let mut service = response.ok()?.ok()?;
-        Some(service.history.pop()?.outcome?.reason)
+        let history = response.ok()?.ok()?.history;
+        let mut outcomes = history.into_iter().rev().filter_map(|revision| revision.outcome);
+        Some(outcomes.find(|outcome| outcome.result().has_worked())?.reason)
     }
 
     /// Returns the managers' warning about each service that has converged, such as one that names

@@ -34,7 +34,7 @@ pub enum InterpolateError {
     #[error("invalid interpolation format: \"{0}\"; you may need to escape any $ with another $")]
     InvalidTemplate(String),
     /// The variable in `${VAR:?message}` is not set.
-    #[error("required variable {name} is missing a value: {message}")]
+    #[error("required variable {name} is missing a value{}{message}", if message.is_empty() { "" } else { ": " })]
     RequiredMissing {
         /// Variable name.
         name: String,
@@ -336,6 +336,9 @@ mod tests {
             let expected = format!("required variable {name} is missing a value: {message}");
             assert_eq!(error.to_string(), expected);
         }
+
+        let error = interpolate("${NOPE:?}", &env()).unwrap_err();
+        assert_eq!(error.to_string(), "required variable NOPE is missing a value");
     }
 
     #[test]

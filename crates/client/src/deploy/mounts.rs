@@ -81,7 +81,7 @@ impl Pipeline<'_> {
             }
         }
 
-        warnings.extend(resolver.warnings);
+        warnings.extend(resolver.into_warnings());
         Ok(unresolved)
     }
 }

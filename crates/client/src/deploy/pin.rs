@@ -46,13 +46,21 @@ pub(super) struct Resolver<'a> {
     client: &'a Client,
     frontend: &'a dyn Frontend,
     results: BTreeMap<String, Lookup>,
-    /// Warnings about the images that their registries have not resolved.
-    pub(super) warnings: BTreeSet<String>,
+    /// Warnings about the images for which a node's earlier copy is used.
+    stale: BTreeSet<String>,
+    /// Warnings about the images that stay as they were deployed, by the name of the image.
+    kept: BTreeMap<String, String>,
 }
 
 impl<'a> Resolver<'a> {
     pub(super) fn new(client: &'a Client, frontend: &'a dyn Frontend) -> Self {
-        Self { client, frontend, results: BTreeMap::new(), warnings: BTreeSet::new() }
+        let results = BTreeMap::new();
+        Self { client, frontend, results, stale: BTreeSet::new(), kept: BTreeMap::new() }
+    }
+
+    /// Returns the warnings about the images that their registries have not resolved.
+    pub(super) fn into_warnings(self) -> Vec<String> {
+        self.stale.into_iter().chain(summarize_kept(self.kept)).collect()
     }
 
     /// Returns the pinned image, or `None` if it cannot be resolved. An image that this client may
@@ -77,14 +85,26 @@ impl<'a> Resolver<'a> {
         if has_fallback && let Some(warning) = lookup.kept_image_warning(name) {
             // A name with a digest cannot have a newer image.
             if !name.contains('@') {
-                self.warnings.insert(warning);
+                self.kept.insert(name.to_owned(), warning);
             }
             return Ok(None);
         }
 
-        self.warnings.extend(lookup.stale_image_warning(name));
+        self.stale.extend(lookup.stale_image_warning(name));
         Ok(lookup.into_image())
     }
+}
+
+/// Returns one warning for all images that are kept, because an outage of a registry affects every
+/// image of a stack.
+fn summarize_kept(mut warnings: BTreeMap<String, String>) -> Option<String> {
+    let (_, first) = warnings.pop_first()?;
+    if warnings.is_empty() {
+        return Some(first);
+    }
+
+    let others: Vec<String> = warnings.into_keys().collect();
+    Some(format!("{first} (also kept after a failed lookup: {})", others.join(", ")))
 }
 
 /// Pins the image of each service. Returns the images that could not be resolved.
@@ -128,7 +148,7 @@ pub(super) async fn pin_images(
         }
     }
 
-    warnings.extend(resolver.warnings);
+    warnings.extend(resolver.into_warnings());
     Ok(unresolved)
 }
 

@@ -46,6 +46,8 @@ pub struct Tracker {
     rolling_back: bool,
     /// Failures already reported. Identical failures of a slot are reported once.
     reported_failures: BTreeSet<String>,
+    /// IDs of the tasks whose failures are in `reported_failures`.
+    failed_task_ids: BTreeSet<String>,
     /// Most recent reason for which the update was waiting.
     last_reason: String,
     failed_moves: FailedMoves,
@@ -78,6 +80,7 @@ impl Tracker {
 
         let mut messages = Vec::new();
         for task in tasks.iter().filter(|task| task.has_failed()) {
+            self.failed_task_ids.insert(task.id.clone());
             let failure = task.describe_failure();
             if self.reported_failures.insert(failure.clone()) {
                 messages.push(failure);
@@ -160,10 +163,17 @@ impl Tracker {
     }
 
     /// Builds the status of a failed update, including the reported task failures.
+    ///
+    /// The manager's `reason` is a sentence, such as "update paused because web.1 is not ready". For a
+    /// failed task it has Docker's wording, which adds only the task's ID, so `summary` replaces it.
     fn update_failed(&self, summary: &str, reason: &str) -> Status {
-        let failures: String =
-            self.reported_failures.iter().map(|text| format!("; {text}")).collect();
-        Status::Failed(format!("{summary}: {reason}{failures}"))
+        let mut parts: Vec<&str> = self.reported_failures.iter().map(String::as_str).collect();
+        if self.failed_task_ids.iter().any(|id| reason.ends_with(id.as_str())) {
+            return Status::Failed(format!("{summary}: {}", parts.join("; ")));
+        }
+
+        parts.insert(0, if reason.is_empty() { summary } else { reason });
+        Status::Failed(parts.join("; "))
     }
 
     /// Returns a failure if a task has found no node within the ready timeout, as the recorded
@@ -209,12 +219,7 @@ impl Tracker {
         Some(Status::Failed(if newest.has_failed() {
             format!("{} ({count} times; still retrying)", newest.describe_failure())
         } else {
-            format!(
-                "{}: process exited successfully {count} times and is restarted each time: if \
-                 it is expected to exit, set the restart condition to on-failure or run it as a \
-                 job",
-                newest.slot_name()
-            )
+            format!("{} has exited with code 0 ({count} times; still retrying)", newest.slot_name())
         }))
     }
 

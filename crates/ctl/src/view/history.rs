@@ -29,9 +29,7 @@ pub async fn print_gaps(client: &Client, range: HistoryRange) {
 pub async fn print_log_lines(client: &Client, name: &str, outcome: &DeployOutcome) {
     let lines = client.recorded_log_lines(&outcome.task_id).await;
     if !lines.is_empty() {
-        output::diagnostic(format_args!(
-            "Last log lines of {name} (see 'swarmctl doctor --since 168h'):"
-        ));
+        output::diagnostic(format_args!("Last log lines of {name}:"));
     }
     for line in lines {
         output::diagnostic(format_args!("    | {line}"));

@@ -184,7 +184,9 @@ async fn failure_details(
 
     let mut problems = response.problems;
     let hint = rollback_hint(tracked, target, &problems);
-    problems.retain(|problem| !problem.task_id.is_empty());
+    // A task that finds no node has no log, but its problem has a remedy.
+    let is_unplaced = |code: &str| ["service-degraded", "update-pending"].contains(&code);
+    problems.retain(|problem| !problem.task_id.is_empty() || is_unplaced(&problem.code));
 
     // A dependency that is down hides the service's own problem. If its rollout has failed too, it
     // has a separate error.
@@ -217,5 +219,6 @@ fn rollback_hint(tracked: &[Rollout], target: &WaitTarget, problems: &[Problem])
         return String::new();
     }
 
-    format!("\nTo restore the previous revision, run 'swarmctl service rollback {}'.", target.name)
+    let name = &target.name;
+    format!("\n    to restore the previous revision, run 'swarmctl service rollback {name}'")
 }

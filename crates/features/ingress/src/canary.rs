@@ -1,5 +1,6 @@
 //! The leader's analysis of canary releases. It measures the current step of each release, and
-//! stores a verdict when the step ends. `reconcile` runs the tasks and acts on the verdicts.
+//! stores a verdict when the step ends. The orchestrator runs the tasks and acts on the
+//! verdicts.
 //!
 //! Measurements are held only in memory, so a new leader starts the current step again.
 

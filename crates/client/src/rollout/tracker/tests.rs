@@ -139,10 +139,12 @@ fn unsuccessful_rollout_fails_with_reason_and_task_failures() {
         (UpdateState::RollbackCompleted, State::RolledBack, "service rolled back"),
     ] {
         let progress = Fixture::converging().with_update(update).observe(state, 0, &[failed(1)]);
-        assert_eq!(
-            progress.status,
-            Status::Failed(format!("{summary}: why; web.1: failed: exit 1"))
-        );
+        assert_eq!(progress.status, Status::Failed("why; web.1: failed: exit 1".into()));
+
+        // A reason that ends with the ID of the failed task adds nothing to that task's failure.
+        let task = Task { id: "why".into(), ..failed(1) };
+        let progress = Fixture::converging().with_update(update).observe(state, 0, &[task]);
+        assert_eq!(progress.status, Status::Failed(format!("{summary}: web.1: failed: exit 1")));
     }
     let progress = Fixture::converging().observe(State::Failed, 0, &[failed(1)]);
     assert_eq!(progress.status, Status::Failed("why".into()));
@@ -174,7 +176,7 @@ fn automatic_rollback_never_succeeds() {
             assert!(matches!(status, Status::Stabilizing { .. }), "{status:?}");
         }
         let status = wait.observe(State::RolledBack, 1, &[running(1)]).status;
-        assert_eq!(status, Status::Failed("service rolled back: why".into()));
+        assert_eq!(status, Status::Failed("why".into()));
     }
 }
 
@@ -246,7 +248,7 @@ fn repeated_successful_exits_fail_with_hint() {
     let Status::Failed(text) = status_for(RestartCondition::Any) else {
         panic!("wait should have failed")
     };
-    assert!(text.starts_with("web.1: process exited successfully 3 times"), "{text}");
+    assert!(text.starts_with("web.1 has exited with code 0 (3 times"), "{text}");
     assert_eq!(status_for(RestartCondition::OnFailure), Status::InProgress);
 }
 

@@ -80,9 +80,11 @@ impl UpFlags {
     fn print_next_steps(&self, lab: &str) -> Result<()> {
         let name_flag = if lab == "lab" { String::new() } else { format!(" --name {lab}") };
         let first_host = if self.managers > 0 { "m1" } else { "w1" };
-        let Self { managers, workers, .. } = self;
+        let count = |number, noun| format!("{number} {noun}{}", if number == 1 { "" } else { "s" });
+        let managers = count(self.managers, "manager");
+        let workers = count(self.workers, "worker");
 
-        output::line(format_args!("lab {lab} is up: {managers} managers, {workers} workers"))?;
+        output::line(format_args!("lab {lab} is up: {managers}, {workers}"))?;
         let connect =
             Shell::native().evaluate(&format!("swarmctl lab env{name_flag} {first_host}"));
         output::line(format_args!("  connect:    {connect}"))?;

@@ -256,8 +256,8 @@ fn report(stack: &str, status: &FollowStatus) -> Result<()> {
             _ => "the sync is retried",
         };
         bail!(
-            "stack {stack}: {problem}\nThe stack is still followed, and {next} automatically. To \
-             stop, run 'swarmctl stack unfollow {stack}'"
+            "stack {stack}: {problem}\n    The stack is still followed, and {next} automatically. \
+             To stop, run 'swarmctl stack unfollow {stack}'"
         );
     }
 

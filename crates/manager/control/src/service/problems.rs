@@ -188,9 +188,8 @@ fn check_pending_update(view: &View, service: &Service, now: UnixTime, report: &
         }
 
         let cause = format!("a new task of its update is pending: {}", status.message);
-        let remedy = format!("run 'swarmctl doctor {}' to see why on each node", service.name());
         report
-            .add(&UPDATE_PENDING, Object::of(service), cause, remedy)
+            .add(&UPDATE_PENDING, Object::of(service), cause, remedy::for_placement(service))
             .redacted("a new task of its update is pending");
         return;
     }
@@ -214,7 +213,7 @@ fn check_dependencies(view: &View, report: &mut Report) {
         }
 
         let (reason, remedy) = if dependency.is_global() {
-            ("no node is eligible", format!("run 'swarmctl doctor {name}' to see why on each node"))
+            ("no node is eligible", remedy::for_placement(dependency))
         } else {
             ("it is scaled to zero", format!("run 'swarmctl service scale {name}=1'"))
         };
@@ -270,14 +269,15 @@ fn check_task_count(view: &View, service: &Service, now: UnixTime, report: &mut 
     // The log of a task that does not get ready shows what it is waiting for.
     let mut tasks = view.tasks_by_service(service.id());
     let starting = tasks.find(|task| task.should_run() && task.state() == TaskState::Starting);
+    let mut tasks = view.tasks_by_service(service.id());
+    let is_pending = tasks.any(|task| task.should_run() && task.state() == TaskState::Pending);
     let remedy = match (exited, starting) {
         (Some(task), _) => remedy::for_task(view, service, task),
         (None, Some(_)) => {
-            format!("unless it is only slow to start, {}", remedy::read_log(service))
+            format!("the application is not ready yet: {}", remedy::read_log(service))
         }
-        (None, None) => {
-            format!("run 'swarmctl doctor {}' to see why on each node", service.name())
-        }
+        (None, None) if is_pending => remedy::for_placement(service),
+        (None, None) => format!("see 'swarmctl service ps {}'", service.name()),
     };
 
     report

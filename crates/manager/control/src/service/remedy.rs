@@ -1,7 +1,7 @@
 //! Selects the remedy for a failed task from what is known about it.
 
 use swarm_api::object::Stored;
-use swarm_api::readiness;
+use swarm_api::readiness::{self, ContainerPort};
 use swarm_api::{ReadinessCheck, Service, Task, TaskState, size};
 use swarm_raft_store::View;
 
@@ -18,7 +18,7 @@ pub fn for_task(view: &View, service: &Service, task: &Task) -> String {
     let observations = task.observations().cloned().unwrap_or_default();
 
     if task.state() == TaskState::Rejected {
-        return "the container could not be created: correct what the error names".to_owned();
+        return "check the service's image, command and mounts".to_owned();
     }
     if observations.oom_kills > 0 {
         return for_memory(task);
@@ -28,7 +28,7 @@ pub fn for_task(view: &View, service: &Service, task: &Task) -> String {
     }
 
     if let Some((cause, remedy)) = reached_limit(task) {
-        return format!("it {cause}: {remedy}");
+        return format!("the task {cause}: {remedy}");
     }
     if let Some(remedy) = unreadable_file(task) {
         return remedy;
@@ -38,9 +38,9 @@ pub fn for_task(view: &View, service: &Service, task: &Task) -> String {
     let mut hint = String::new();
     if let Some(lookup) = lookups::find(view, service, task) {
         if !matches!(lookup.reason, Reason::Unknown) {
-            return format!("it {}: {}", lookup.describe(), lookup.remedy());
+            return format!("the task {}: {}", lookup.describe(), lookup.remedy());
         }
-        hint = format!("; it also {}: {}", lookup.describe(), lookup.remedy());
+        hint = format!("; the task also {}: {}", lookup.describe(), lookup.remedy());
     }
 
     if task.readiness_result().late && !task.has_failed() {
@@ -81,11 +81,12 @@ fn crash_signal(task: &Task) -> Option<&'static str> {
 
 /// Returns the remedy for a task that has not passed its readiness check in time.
 fn for_late(service: &Service, task: &Task) -> String {
-    const IF_SLOW: &str =
-        "if it only starts slowly, raise --update-ready-timeout or update_config.x-ready-timeout";
+    const IF_SLOW: &str = "if the application is only slow to start, raise --update-ready-timeout \
+                           or update_config.x-ready-timeout";
     let must_listen = task.readiness.as_ref().is_some_and(|check| check.must_listen);
     if !must_listen || task.readiness_result().listening {
-        return format!("{}; {IF_SLOW}", read_log(service));
+        return for_closed_route(task)
+            .unwrap_or_else(|| format!("{}; {IF_SLOW}", read_log(service)));
     }
 
     let sockets = task.listening().cloned().unwrap_or_default();
@@ -109,6 +110,29 @@ fn for_late(service: &Service, task: &Task) -> String {
         return format!("the application listens on another port: correct the label {label}");
     }
     "the application listens on another port: correct the route or the published port".to_owned()
+}
+
+/// Returns the remedy for a task that listens, but not on the port of one of its routes. Such a task
+/// passes the check of its ports if it also has a published port.
+fn for_closed_route(task: &Task) -> Option<String> {
+    let sockets = task.listening().filter(|sockets| !sockets.open_ports().is_empty())?;
+    let mut required = task.readiness.as_ref()?.requests.iter().filter(|request| request.required);
+    let port = required.find(|request| sockets.rejects(ContainerPort::Tcp(request.port)))?.port;
+
+    Some(format!(
+        "the application listens on {}: correct the route, or make the application listen on \
+         0.0.0.0:{port}",
+        sockets.describe()
+    ))
+}
+
+/// Returns the remedy for a service whose tasks find no node.
+pub(super) fn for_placement(service: &Service) -> String {
+    format!(
+        "make a suitable node available, or change the service's constraints or reservations; \
+         'swarmctl doctor {}' lists the nodes",
+        service.name()
+    )
 }
 
 /// Returns the remedy for a task whose processes were killed for lack of memory.

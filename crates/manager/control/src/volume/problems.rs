@@ -141,6 +141,13 @@ fn check_availability(view: &View, volume: &Volume, report: &mut Report) {
         format!("{alternative}run 'swarmctl volume restore {name}'")
     };
 
+    // The reason that the volume's tasks show has a remedy of its own, which would be repeated here.
+    let is_only_down = can_return && volume.conflicts.is_empty() && !volume.is_reverted();
+    let cause = match view.owner_of(volume).filter(|_| is_only_down) {
+        Some(node) => format!("its data is on node {}, which is down", node.hostname()),
+        None => cause,
+    };
+
     let problem = report.add(&VOLUME_UNAVAILABLE, Object::of(volume), cause, remedy);
     if let Some(node) = reverted_owner(view, volume) {
         problem.caused_by(&NODE_REVERTED, &node.id);

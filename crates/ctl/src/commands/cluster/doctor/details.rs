@@ -71,8 +71,7 @@ impl Details {
         output::line(format_args!("\n{}", self.state.join("\n")))?;
 
         if !self.logged_errors.is_empty() {
-            let period = swarm_api::duration::format(LOG_PERIOD);
-            output::line(format_args!("\nLog lines of the last {period} that look like errors:"))?;
+            output::line("\nRecent log lines that look like errors:")?;
         }
         for line in &self.logged_errors {
             output::line(format_args!("  {line}"))?;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use expect_test::expect;
 use parking_lot::Mutex;
 use swarm_access::managers::Managers;
 use swarm_api::time::UnixTime;
@@ -72,6 +73,12 @@ impl Shop {
         problems.extend(FailedRevisions.problems(&view, self.world.now));
         crate::service::causes::link(&view, self.world.now, &mut problems);
         root_causes(problems)
+    }
+
+    /// Formats the problems as `doctor` does.
+    fn report(&self) -> String {
+        let format = |p: &Problem| format!("{}: {}\n  {}\n", p.subject(), p.cause, p.remedy);
+        self.problems().iter().map(format).collect()
     }
 
     fn codes(&self) -> Vec<String> {
@@ -505,6 +512,87 @@ fn closed_port_is_a_fault_only_if_the_service_stays_unreachable() {
             assert_eq!(shop.codes(), [code], "{socket:?}");
             assert!(shop.problems()[0].remedy.starts_with(remedy), "{:?}", shop.problems());
         }
+    });
+}
+
+/// Returns the report of a service whose tasks have ended three times in a row in `state`.
+async fn report_after_exits(state: TaskState, error: &str, seen: TaskObservations) -> String {
+    let mut shop = Shop::new();
+    shop.release("app:1", PAUSE, 1).await;
+
+    for _ in 0..3 {
+        let id = shop.running_task().id;
+        shop.world.report_state(&id, state);
+        shop.world.edit::<Task>(&id, |task| {
+            let status = task.status.as_mut().unwrap();
+            status.err = error.into();
+            status.observations = Some(seen.clone());
+        });
+        shop.advance(7).await;
+    }
+    shop.report()
+}
+
+#[test]
+fn messages_of_common_failures_are_up_to_date() {
+    run(async {
+        let nothing = TaskObservations::default;
+        let out_of_memory = TaskObservations { oom_kills: 1, ..nothing() };
+        let unknown_host = TaskObservations { unknown_names: vec!["db.test".into()], ..nothing() };
+
+        let mut report = String::new();
+        for (state, error, seen) in [
+            (TaskState::Failed, "task: non-zero exit (1)", nothing()),
+            (TaskState::Failed, "task: non-zero exit (1)", unknown_host),
+            (TaskState::Failed, "task: non-zero exit (137): out of memory", out_of_memory),
+            (TaskState::Rejected, "failed to pull app:1: not found", nothing()),
+            (TaskState::Complete, "", nothing()),
+        ] {
+            report += &report_after_exits(state, error, seen).await;
+        }
+
+        let mut shop = Shop::new();
+        shop.release("app:1", PAUSE, 60).await;
+        shop.release("bad:2", PAUSE, 2).await;
+        report += &shop.report();
+
+        let mut shop = Shop::new();
+        let stack = shop_with(|stack| {
+            let template = web(stack).task.as_mut().unwrap();
+            template.placement.get_or_insert_default().constraints = vec!["node.id==none".into()];
+        });
+        deploy(&shop.context, stack).await.unwrap();
+        shop.advance(130).await;
+        report += &shop.report();
+
+        expect![[r#""#]].assert_eq(&report);
+    });
+}
+
+#[test]
+fn wrong_port_of_a_route_is_named_although_a_published_port_is_open() {
+    run(async {
+        let mut shop = Shop::new();
+        shop.release("app:1", PAUSE, 20).await;
+
+        let mut task = shop.running_task();
+        let request = ReadinessRequest { port: 8080, required: true, ..Default::default() };
+        task.readiness = Some(ReadinessCheck { requests: vec![request], ..Default::default() });
+        task.status.as_mut().unwrap().observations = Some(TaskObservations {
+            listening: Some(ListeningSockets {
+                addresses: vec!["0.0.0.0:80".into()],
+                ..Default::default()
+            }),
+            readiness: Some(ReadinessResult { listening: true, late: true, ..Default::default() }),
+            ..Default::default()
+        });
+
+        let service = stored::<Service>(&shop.context, "shop_web");
+        assert_eq!(
+            remedy::for_task(&shop.world.store.view(), &service, &task),
+            "the application listens on 0.0.0.0:80: correct the route, or make the application \
+             listen on 0.0.0.0:8080"
+        );
     });
 }
 

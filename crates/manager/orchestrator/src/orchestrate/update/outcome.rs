@@ -108,10 +108,11 @@ impl RollingUpdate<'_> {
             start_rollback(pass, self.service.clone(), &reason);
         } else {
             let (state, operation) = self.paused_state();
-            let mut message =
-                format!("{operation} paused {reason}; it continues when the task is ready");
+            let mut message = format!(
+                "{operation} paused {reason}; the {operation} continues if the task becomes ready"
+            );
             if self.rolls_back() && !task.is_being_rechecked() {
-                message += "; it was not rolled back, because the service writes to a managed \
+                message += "; the service was not rolled back, because it writes to a managed \
                             volume and may be migrating its data";
             }
             pause_until_ready(pass, self.service, state, &message);
