@@ -96,7 +96,7 @@ INLINE bool use_lease(const struct peer_id *id, const struct peer *peer) {
 }
 
 // Returns whether a packet for the peer takes the shortcut. The request of a probe always does.
-// Its reply needs a lease, so that the probe does not depend on the opposite direction.
+// Its reply never does, so that the probe does not depend on the shortcut of the opposite direction.
 INLINE bool sends_on_shortcut(struct __sk_buff *skb, const struct frame *frame,
                               const struct peer_id *id, const struct peer *peer) {
     if (is_container_traffic(frame))

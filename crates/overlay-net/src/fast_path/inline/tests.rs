@@ -245,6 +245,38 @@ fn accepts_no_modified_message() {
     assert!(dropped > 1000, "{dropped}");
 }
 
+/// The sender has the key, like a node that an attacker controls.
+#[test]
+#[ignore = "needs root"]
+fn accepts_only_the_own_frames_of_an_authenticated_sender() {
+    let program = Node::new().load(INLINE_OBJECT, "decrypt");
+    let mut random = StdRng::seed_from_u64(6);
+    let (mut accepted, mut dropped) = (0, 0);
+
+    for counter in 0..20_000 {
+        let length = random.random_range(0..100);
+        let valid = inner_frame(PEER_CONTAINER, &random_bytes(&mut random, length));
+        let mut inner = valid.clone();
+        mutate(&mut random, &mut inner, HEADERS_LEN);
+
+        let Some((verdict, output)) = program.run(&message(counter, &inner)) else { continue };
+        if verdict == DROP {
+            dropped += 1;
+            continue;
+        }
+
+        // The working memory still has the text of earlier messages, and none of that may leak.
+        inner.resize(inner.len().next_multiple_of(16), 0);
+        assert!(verdict == REDIRECT && inner.starts_with(&output), "{inner:02x?}");
+        // The sending node, the type, the IP version and the source address.
+        for field in [8..15, 26..30] {
+            assert_eq!(output[field.clone()], valid[field], "{inner:02x?}");
+        }
+        accepted += 1;
+    }
+    assert!(accepted > 1000 && dropped > 1000, "{accepted} accepted, {dropped} dropped");
+}
+
 /// A kernel whose verifier rejects a program would otherwise only fall back.
 #[test]
 #[ignore = "needs root"]
