@@ -181,7 +181,8 @@ fn describe_fast_path(path: &PeerPath) -> String {
     match &path.fast_path {
         None => "-".to_owned(),
         Some(state) if state.fallback_reason.is_empty() => {
-            format!("yes, {} packets sent", state.sent_packets)
+            let unit = if state.sent_packets == 1 { "packet" } else { "packets" };
+            format!("yes, {} {unit} sent", state.sent_packets)
         }
         Some(state) => format!("no, {}", state.fallback_reason),
     }
