@@ -14,9 +14,9 @@ use crate::args::RecoverArgs;
 use crate::state::StateDir;
 
 /// Effect of a recovery on managed volumes.
-const VOLUME_WARNING: &str = "their tasks start only when every node has reconnected or is \
-    removed; the nodes name those that joined later, but if none of them was connected at such a \
-    join, a volume of the new node can return with older data or none";
+const VOLUME_WARNING: &str = "services with volumes wait until you have started or removed every \
+    node; if a node joined after this state was saved, check the volumes that it had, because they \
+    can return with older data or none";
 /// Effect of a recovery on revoked credentials.
 const ACCESS_WARNING: &str = "the nodes, clients and join tokens in this state are valid, even if \
     they were removed or rotated later; if so, repeat that after the recovery";

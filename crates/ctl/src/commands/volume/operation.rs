@@ -168,7 +168,10 @@ pub async fn wait_for_services(client: &Client, names: Vec<String>) -> Result<()
     let names = targets.iter().map(|target| target.name.as_str()).collect::<Vec<_>>().join(", ");
     output::diagnostic(format_args!("waiting for the tasks of {names} to start"));
     let result = progress::wait(client, targets, TimeoutFlag::default().to_wait_options(true));
-    result.await.context("the operation succeeded, but a service did not converge")
+    result.await.context("the operation succeeded, but a service did not converge")?;
+
+    output::diagnostic(format_args!("the tasks of {names} are running"));
+    Ok(())
 }
 
 /// Returns the condition under which the service is running again. Jobs and paused updates may

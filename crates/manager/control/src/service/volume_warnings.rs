@@ -90,7 +90,8 @@ pub fn for_change(context: &ControlContext, before: &View, service: &Service) ->
         if has_interrupting_backups(mount) && !old_mount.is_some_and(has_interrupting_backups) {
             warnings.push(format!(
                 "each scheduled backup of volume {name} briefly stops service {} (on XFS and Btrfs, \
-                 it pauses the service): to avoid that, set a dump command in x-backup.before",
+                 it pauses the service): for a database, a dump command in x-backup.before \
+                 avoids that",
                 service.name()
             ));
         }

@@ -57,8 +57,7 @@ fn describe(Outcome { backup, volumes, .. }: &Outcome) -> String {
         format!("created backup {id} (size: {size}, added: {added}, consistency: {consistency})");
     if backup.consistency() == swarm_api::BackupConsistency::Dump {
         text += &format!(
-            "\nThe dump command exited with 0. Only 'swarmctl volume verify {}' \
-             with a restore command shows that the dump can be loaded.",
+            "\nTo check that your restore command can load the dump, run 'swarmctl volume verify {}'.",
             volumes.join(" ")
         );
     }
