@@ -90,7 +90,7 @@ fn backward_clock_step_does_not_extend_the_lease() {
     world.set_node_state(&node_id, NodeState::NodeDown);
     world.run_passes();
 
-    world.now = world.now - 3600 * SECOND;
+    world.now = world.now - 600 * SECOND;
     world.advance_secs(19);
     assert_eq!(active_task(&world).state(), TaskState::Running);
 }
