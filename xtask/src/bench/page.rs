@@ -25,6 +25,20 @@ const SECTIONS: [(&str, Option<&str>, &[&str]); 6] = [
     ("Other", None, &[]),
 ];
 
+const OVERVIEW_CHART: &str = "docs/images/benchmark-overview.svg";
+/// The cases of the README's chart, as (label, title). They include those that Docker wins.
+const OVERVIEW: [(&str, &str); 9] = [
+    ("create to running: 100 on one node", "Start 100 tasks"),
+    ("docker run --rm … true", "Run a container"),
+    ("pull and run at 200 Mbit/s", "Pull an image at 200 Mbit/s, and run it"),
+    ("changed source until three nodes serve it", "Build a change, and deploy it to three nodes"),
+    ("build without cache", "Build an image without the cache"),
+    ("rebuild after changing one file", "Build it again after changing one file"),
+    ("Redis, 1 client, plain network, task address", "Redis on another node, unencrypted"),
+    ("Redis, 1 client, inline network, task address", "The same with inline encryption"),
+    ("Redis, 1 client, default network, task address", "The same with the default encryption"),
+];
+
 /// The project's targets for the lead over Docker.
 const TARGETS: &[(&str, f64)] = &[
     ("container start through the API", 14.0),
@@ -79,7 +93,7 @@ fn render(report: &Report, root: &Path) -> Result<Vec<(String, String)>> {
     let (head, rest) = page.split_once(BEGIN_MARKER).with_context(missing_marker)?;
     let (_, tail) = rest.split_once(END_MARKER).with_context(missing_marker)?;
 
-    let mut files = Vec::new();
+    let mut files = vec![(OVERVIEW_CHART.to_owned(), overview(report, peer))];
     let mut body = String::new();
     let mut remaining = report.labels();
     remaining.retain(|label| report.series(label, SUBJECT).is_some());
@@ -109,6 +123,14 @@ fn render(report: &Report, root: &Path) -> Result<Vec<(String, String)>> {
     body += &shortfalls(report, peer);
     files.push((PAGE.to_owned(), format!("{head}{BEGIN_MARKER}{body}{END_MARKER}{tail}")));
     Ok(files)
+}
+
+fn overview(report: &Report, peer: &str) -> String {
+    let mut leads = Vec::new();
+    for (label, title) in OVERVIEW {
+        leads.extend(report.lead(label).map(|lead| (title, lead)));
+    }
+    chart::render_leads(peer, &leads)
 }
 
 fn table_row(report: &Report, peer: &str, label: &str) -> String {
