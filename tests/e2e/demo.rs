@@ -111,7 +111,7 @@ fn deploy(cluster: &Cluster) {
 /// Runs last, because the README's commands kill a manager.
 fn readme(cluster: &Cluster) {
     deploy(cluster);
-    docs::run("README.md", cluster);
+    docs::run_readme(cluster);
 }
 
 fn serves_page_and_keeps_counter(cluster: &Cluster) {

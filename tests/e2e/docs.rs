@@ -28,8 +28,26 @@ use crate::{provision, volume_plugins};
 const TUTORIAL_LAB: &str = "tour";
 
 /// Runs a page that has no prerequisites. Returns the commands and their output.
-pub fn run(path: &str, cluster: &Cluster) -> String {
+fn run(path: &str, cluster: &Cluster) -> String {
     Page::open(path).run(cluster)
+}
+
+/// Runs the README on a cluster that has the demo stack. A lab cannot pull the images of the
+/// README's Compose file, so the managers only validate that file.
+pub fn run_readme(cluster: &Cluster) {
+    let page = Page::open("README.md");
+    let backups = page.file("backups");
+    fs::create_dir(&backups).unwrap();
+
+    let script = format!(
+        "swarmctl backup-target create --local offsite {} && \
+         DB_PASSWORD=secret swarmctl stack deploy --dry-run -c {} blog",
+        backups.display(),
+        page.file("blog.yaml").display(),
+    );
+    cluster.shell("m1", &script).ok();
+
+    page.run(cluster);
 }
 
 #[track_caller]
