@@ -234,8 +234,17 @@ fn restart_of_a_minute_stops_no_task() {
 #[test]
 #[ignore = "needs root"]
 fn manager_with_autolock_is_unlocked_only_during_an_upgrade() {
+    let run_dir = tempfile::TempDir::new_in("/dev/shm").unwrap();
     let fixture = Fixture::new(1, 1, &[]);
     let Fixture { cluster, releases, .. } = &fixture;
+
+    // The key is passed on only through a tmpfs, but a lab keeps runtime directories on its disk.
+    cluster.lab().power_off("m1").unwrap();
+    std::os::unix::fs::symlink(run_dir.path(), cluster.lab().dir().join("m1/run")).unwrap();
+    cluster.lab().up(&|_| {}).unwrap();
+    fixture.wait_for_mesh();
+    cluster.wait_running("m1", "web", fixture.nodes.len());
+
     cluster.ctl("m1", &["cluster", "update", "--autolock"]).ok();
 
     fixture.without_disruption(|| {
