@@ -565,7 +565,22 @@ fn messages_of_common_failures_are_up_to_date() {
         shop.advance(130).await;
         report += &shop.report();
 
-        expect![[r#""#]].assert_eq(&report);
+        expect![[r#"
+            service shop_web: shop_web.1 has failed 3 times in a row: task: non-zero exit (1)
+              see 'swarmctl service logs shop_web'
+            service shop_web: shop_web.1 has failed 3 times in a row: task: non-zero exit (1)
+              see 'swarmctl service logs shop_web'; the task also cannot resolve the name db.test: if the application needs that host, correct its name
+            service shop_web: shop_web.1 has failed 3 times in a row: task: non-zero exit (137): out of memory
+              the node has run out of memory: set memory limits and reservations
+            service shop_web: shop_web.1 has failed 3 times in a row: failed to pull app:1: not found
+              check the service's image, command and mounts
+            service shop_web: shop_web.1 has exited at once with code 0, 3 times in a row
+              keep the process in the foreground; if it is meant to exit, set the restart condition to on-failure or run it as a job
+            service shop_web: update paused: shop_web.1: failed
+              see 'swarmctl service logs shop_web'
+            service shop_web: 0 of 1 tasks running: no suitable node (scheduling constraints not satisfied on 1 node)
+              make a suitable node available, or change the service's constraints or reservations; 'swarmctl doctor shop_web' lists the nodes
+        "#]].assert_eq(&report);
     });
 }
 
