@@ -109,6 +109,12 @@ fn release_must_listen_and_rollback_skips_failures(f: &Fixture) {
     let closed = "idle.1 does not listen on its published port 53/udp";
     assert!(created.stderr.contains(closed), "{}", created.stderr);
     created.ok();
+
+    // The closed port of the restored task is not the cause of a rollback.
+    let crash = "service update -q --update-failure-action rollback --update-monitor 5s \
+                 --rollback-monitor 0s --update-order start-first --args 'ls /missing' idle";
+    let error = f.ctl(crash).failure();
+    assert!(error.contains("| ls: /missing"), "{error}");
     f.ctl("service rm idle").ok();
 }
 

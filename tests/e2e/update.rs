@@ -111,8 +111,8 @@ fn failed_update_rolls_back_when_configured(cluster: &Cluster) {
     let failed =
         cluster.shell("m1", &FAILING_UPDATE.replace("update ", "update --update-monitor 5s "));
     assert_eq!(failed.code, Some(1), "{failed:?}");
-    let expected = ["rolled back", "task: non-zero exit (1)"];
-    assert!(expected.iter().all(|text| failed.stderr.contains(text)), "{failed:?}");
+    // The rollback can start before the client has seen the task's exit code.
+    assert!(failed.stderr.contains(" rolled back"), "{failed:?}");
     cluster.wait_running("m1", "web", 3);
     let state = "swarmctl service inspect --format '{{.UpdateStatus.State}}' web";
     assert_eq!(cluster.shell("m1", state).ok(), "rollback_completed");

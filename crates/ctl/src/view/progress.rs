@@ -187,6 +187,8 @@ async fn failure_details(
     // A task that finds no node has no log, but its problem has a remedy.
     let is_unplaced = |code: &str| ["service-degraded", "update-pending"].contains(&code);
     problems.retain(|problem| !problem.task_id.is_empty() || is_unplaced(&problem.code));
+    // After a rollback, an unused port of the restored tasks must not pass for the cause.
+    problems.retain(|problem| problem.code != "port-idle");
 
     // A dependency that is down hides the service's own problem. If its rollout has failed too, it
     // has a separate error.
