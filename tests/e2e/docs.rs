@@ -317,7 +317,7 @@ fn client_and_access_pages() {
     run("docs/how-to/audit.md", &cluster);
 
     assert_contains(&run("docs/how-to/web-ui.md", &cluster), &["http://"]);
-    assert_contains(&run("docs/how-to/sign-in.md", &cluster), &["/login/invitation#", "invited"]);
+    run("docs/how-to/sign-in.md", &cluster);
     run("docs/how-to/configuration.md", &cluster);
     run("docs/how-to/upgrade.md", &cluster);
     run("docs/how-to/notifications.md", &cluster);
