@@ -72,6 +72,25 @@ fn up_without_capabilities_names_them_and_creates_nothing() {
     }
 }
 
+/// Whether the kernel pins a new mount namespace can depend on the CPUs that created it and its
+/// parent, so the parent is created on each of the first two CPUs.
+#[test]
+#[ignore = "needs root"]
+fn up_works_in_the_mount_namespace_of_a_container() {
+    let root = tempfile::tempdir_in("/var/tmp").unwrap();
+    let script = r#"
+        cpus=$(taskset --cpu-list --pid $$ | sed 's/.* //')
+        for cpu in $(echo "$cpus" | tr ,- '  ' | cut -d' ' -f1,2); do
+            taskset --cpu-list "$cpu" unshare --mount taskset --cpu-list "$cpus" sh -c \
+                '"$0" lab up --managers 1 --workers 3 --no-cluster; status=$?
+                 "$0" lab down && exit $status' "$0" || exit
+        done"#;
+
+    let mut shell = Command::new("sh");
+    shell.args(["-c", script]).arg(binary("swarmctl"));
+    Outcome::run(shell.env("SWARM_LAB_ROOT", root.path()).env("SWARM_LAB", "nested")).ok();
+}
+
 #[test]
 #[ignore = "needs root, iptables"]
 fn faults_change_delay_clock_and_disk_until_healed() {

@@ -11,6 +11,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use nix::mount::{MntFlags, umount2};
+use nix::sched::{CpuSet, sched_getaffinity};
+use nix::unistd::Pid;
 
 use crate::error::LabError;
 use crate::layout::{HOST_RUN_DIR, Layout, NAMESPACES};
@@ -96,15 +98,7 @@ pub(crate) fn processes(layout: &Layout, host: &str) -> Vec<i32> {
 
 /// Creates and configures the host's namespaces, after cleaning up any previous incomplete attempt.
 pub(crate) fn create(layout: &Layout, host: &str) -> Result<(), LabError> {
-    cleanup(layout, host)?;
-
-    let mut unshare = Command::new("unshare");
-    for kind in NAMESPACES {
-        let pin = layout.namespace_pin(host, kind);
-        File::create(&pin).map_err(LabError::with_path("create", &pin))?;
-        unshare.arg(pin_argument(layout, host, kind));
-    }
-    run(unshare.args(["--propagation", "slave", "true"]), "")?;
+    create_namespaces(layout, host)?;
 
     let mut setup = nsenter_command(layout, host);
     setup
@@ -112,6 +106,38 @@ pub(crate) fn create(layout: &Layout, host: &str) -> Result<(), LabError> {
         .arg(layout.host_dir(host))
         .arg(HOST_RUN_DIR);
     run(&mut setup, "").map(drop)
+}
+
+/// Creates and pins the host's namespaces.
+///
+/// The kernel pins only a mount namespace whose ID is higher than the caller's (`mnt_ns_loop` in
+/// <https://github.com/torvalds/linux/blob/v6.18/fs/namespace.c>). In Linux 6.18, each CPU has its
+/// own range of IDs. If we run in a container that was created on CPU 1, the call can therefore
+/// fail on CPU 0, but it works on CPU 1.
+fn create_namespaces(layout: &Layout, host: &str) -> Result<(), LabError> {
+    let Err(error) = unshare(layout, host, Command::new("unshare")) else { return Ok(()) };
+
+    let allowed_cpus = sched_getaffinity(Pid::from_raw(0)).unwrap_or_default();
+    for cpu in (0..CpuSet::count()).filter(|cpu| allowed_cpus.is_set(*cpu) == Ok(true)) {
+        let mut command = Command::new("taskset");
+        command.args(["--cpu-list", &cpu.to_string(), "unshare"]);
+        if unshare(layout, host, command).is_ok() {
+            return Ok(());
+        }
+    }
+    Err(error)
+}
+
+/// Runs `command`, which starts the program `unshare`, with the pins of the host's namespaces.
+fn unshare(layout: &Layout, host: &str, mut command: Command) -> Result<(), LabError> {
+    cleanup(layout, host)?;
+
+    for kind in NAMESPACES {
+        let pin = layout.namespace_pin(host, kind);
+        File::create(&pin).map_err(LabError::with_path("create", &pin))?;
+        command.arg(pin_argument(layout, host, kind));
+    }
+    run(command.args(["--propagation", "slave", "true"]), "").map(drop)
 }
 
 /// Marks the host as fully configured.
