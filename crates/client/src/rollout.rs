@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use swarm_api::object::Stored;
 use swarm_api::rollout_status::State;
-use swarm_api::{Filters, Node, Service, Task, Volume, port_owner};
+use swarm_api::{Filters, Node, Revision, Service, Task, Volume, port_owner};
 use swarm_rpc::{GetCanaryRequest, ListNodesRequest, ListServicesRequest};
 use swarm_spec::volume::claim::find_mount;
 use tokio::time::{Instant, timeout};
@@ -167,9 +167,7 @@ impl Waiter {
     /// not respond. The cached services have no history.
     async fn previous_warning(&self, service_id: &str) -> Option<String> {
         let response = timeout(CONFIRM_TIMEOUT, self.client.get_service(service_id)).await;
-        let history = response.ok()?.ok()?.history;
-        let mut outcomes = history.into_iter().rev().filter_map(|revision| revision.outcome);
-        Some(outcomes.find(|outcome| outcome.result().has_worked())?.reason)
+        last_successful_warning(response.ok()?.ok()?.history)
     }
 
     /// Returns the managers' warning about each service that has converged, such as one that names
@@ -463,6 +461,13 @@ fn pending_dependencies(service: &Service) -> Vec<&String> {
         .collect()
 }
 
+/// Returns the warning, which may be empty, of the last revision in `history` that has worked. The
+/// reason of a failed revision is its error, and says nothing about what the user was warned of.
+fn last_successful_warning(history: Vec<Revision>) -> Option<String> {
+    let mut outcomes = history.into_iter().rev().filter_map(|revision| revision.outcome);
+    Some(outcomes.find(|outcome| outcome.result().has_worked())?.reason)
+}
+
 /// Returns whether reconnecting cannot resolve the error.
 fn is_permanent(error: &CallError) -> bool {
     match error {
@@ -471,5 +476,32 @@ fn is_permanent(error: &CallError) -> bool {
             Code::PermissionDenied | Code::Unauthenticated | Code::InvalidArgument
         ),
         error => matches!(error, CallError::NotManager(_)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_api::DeployResult::{Failed, RolledBack, Succeeded};
+    use swarm_api::{DeployOutcome, DeployResult};
+
+    use super::*;
+
+    fn warning_after(outcomes: &[(DeployResult, &str)]) -> Option<String> {
+        let history = outcomes.iter().map(|&(result, reason)| {
+            let outcome = DeployOutcome { reason: reason.into(), ..DeployOutcome::new(result) };
+            Revision { outcome: Some(outcome), ..Default::default() }
+        });
+        last_successful_warning(history.collect())
+    }
+
+    #[test]
+    fn warning_about_a_closed_port_is_remembered_across_failed_revisions() {
+        let warned = (Succeeded, "port 81 is closed");
+        let after_failures = warning_after(&[warned, (Failed, "exit 1"), (RolledBack, "exit 2")]);
+        assert_eq!(after_failures.as_deref(), Some("port 81 is closed"));
+
+        // The user is warned again if the port was open in between, or if no revision has worked.
+        assert_eq!(warning_after(&[warned, (Succeeded, "")]).as_deref(), Some(""));
+        assert_eq!(warning_after(&[(Failed, "port 81 is closed")]), None);
     }
 }
