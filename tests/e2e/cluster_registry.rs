@@ -73,7 +73,7 @@ fn registry_access_requires_manager_role_or_credentials() {
     assert!(error.contains("--volume"), "{error}");
     let output =
         cluster.ctl("m1", &["registry", "create", "--constraint", "node.hostname==m1"]).ok();
-    assert!(output.ends_with("localhost:5000/"), "{output}");
+    assert!(output.ends_with("available as localhost:5000 on every node."), "{output}");
     let error = cluster.ctl("m1", &["registry", "create"]).failure();
     assert!(error.contains("the swarm already has a registry"), "{error}");
 

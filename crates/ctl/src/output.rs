@@ -75,6 +75,12 @@ pub fn ellipsize(text: &str, max_chars: usize) -> String {
     format!("{kept}…")
 }
 
+/// Formats seconds since the Unix epoch, such as `2026-01-02T15:04:05Z`. Returns an empty string if
+/// the time is out of range.
+pub fn format_time(seconds: i64) -> String {
+    jiff::Timestamp::from_second(seconds).map(|time| time.to_string()).unwrap_or_default()
+}
+
 /// Returns whether to use color: the stream is a terminal and `NO_COLOR` is unset or empty
 /// (<https://no-color.org>).
 pub fn supports_color(stream: &impl IsTerminal) -> bool {

@@ -38,6 +38,23 @@ pub struct WaitOptions {
     /// Whether to suppress progress output.
     quiet: bool,
     deadline: Deadline,
+    confirmation: Confirmation,
+}
+
+/// The last line after a single service has converged.
+#[derive(Clone, Copy, Debug)]
+enum Confirmation {
+    /// The line of `docker service create`, which has the ID of the service.
+    Docker,
+    /// A line with the name of the service.
+    Named,
+}
+
+impl WaitOptions {
+    /// Confirms a single service by its name, for commands whose user does not know the ID.
+    pub fn confirm_by_name(self) -> Self {
+        Self { confirmation: Confirmation::Named, ..self }
+    }
 }
 
 impl TimeoutFlag {
@@ -53,7 +70,7 @@ impl TimeoutFlag {
             Some(Duration::ZERO) => Deadline::Never,
             Some(limit) => Deadline::After(limit),
         };
-        WaitOptions { quiet, deadline }
+        WaitOptions { quiet, deadline, confirmation: Confirmation::Docker }
     }
 }
 
@@ -99,7 +116,7 @@ async fn track_until_final(
                         output::line(format_args!("{name}: {evidence}"))?;
                     }
                 }
-                return report_results(client, waiter.rollouts(), options.quiet).await;
+                return report_results(client, waiter.rollouts(), options).await;
             }
             Err(WaitError::Call(error)) => {
                 let context =
@@ -143,7 +160,7 @@ async fn timeout_error(client: &Client, tracked: &[Rollout], summary: &WaitError
 
 /// Returns the errors of the failed services. If a single service was tracked and it succeeded,
 /// prints a confirmation.
-async fn report_results(client: &Client, tracked: &[Rollout], quiet: bool) -> Result<()> {
+async fn report_results(client: &Client, tracked: &[Rollout], options: WaitOptions) -> Result<()> {
     let mut errors = Vec::new();
     for entry in tracked {
         let Status::Failed(reason) = &entry.progress.status else { continue };
@@ -156,12 +173,14 @@ async fn report_results(client: &Client, tracked: &[Rollout], quiet: bool) -> Re
     }
     join_errors(errors)?;
 
-    match tracked {
-        [only] if !quiet && only.progress.is_job => output::line("job complete")?,
-        [only] if !quiet => {
-            output::line(format_args!("verify: Service {} converged", only.target.service_id))?
-        }
-        _ => {}
+    if let [Rollout { target, progress, .. }] = tracked
+        && !options.quiet
+    {
+        output::line(match options.confirmation {
+            _ if progress.is_job => "job complete".to_owned(),
+            Confirmation::Docker => format!("verify: Service {} converged", target.service_id),
+            Confirmation::Named => format!("{}: converged", target.name),
+        })?;
     }
     Ok(())
 }

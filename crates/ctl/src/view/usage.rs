@@ -6,7 +6,6 @@ use anyhow::Result;
 use clap::Args;
 use swarm_api::size::{format_binary, format_decimal};
 use swarm_api::time::{to_nanos, unix_nanos};
-use swarm_docker_types::time::rfc3339;
 use swarm_rpc::{GetUsageRequest, GetUsageResponse, HistorySeries, UsageSample, UsageSeries};
 
 use crate::client::Client;
@@ -76,8 +75,10 @@ impl UsageFlags {
 
         let end_secs = history.now.map_or(end_secs, |now| now.seconds);
         let start_secs = end_secs - i64::try_from(window.as_secs()).unwrap_or(0);
-        if history.complete_since.is_some_and(|complete| complete.seconds > start_secs + 1) {
-            let time = rfc3339(history.complete_since.as_ref());
+        if let Some(complete) = history.complete_since
+            && complete.seconds > start_secs + 1
+        {
+            let time = output::format_time(complete.seconds);
             output::warning(format_args!("the history starts at {time}"));
         }
         Ok(Usage { data, history: history.series, start_secs: Some(start_secs), end_secs })

@@ -8,12 +8,13 @@ mod references;
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::route::effective_routes;
+use swarm_api::stack::stack_of;
 use swarm_api::{ApiClient, Cluster, HttpSettings, Network, Service};
 use swarm_control::operator::ownership::stack_name;
 use swarm_control::write::Locate;
 use swarm_raft_store::Transaction;
 use swarm_route_state::ServiceChange;
-use swarm_spec::route::RouteIndex;
+use swarm_spec::route::{Conflict, RouteIndex};
 
 /// Maximum number of conflicts in one error.
 const MAX_REPORTED_CONFLICTS: usize = 10;
@@ -208,9 +209,21 @@ fn check_conflicts(
         let other_id = &conflict.other.0.id;
         if !reported_pairs.contains(&(other_id, id)) {
             reported_pairs.push((id, other_id));
-            messages.push(ApiError::Conflict(conflict.to_string()).at(&locate(id)).to_string());
+            messages.push(ApiError::Conflict(describe(&conflict)).at(&locate(id)).to_string());
         }
     }
 
     if messages.is_empty() { Ok(()) } else { Err(ApiError::Conflict(messages.join("\n"))) }
+}
+
+/// Describes a conflict, with a remedy if the host has another owner.
+fn describe(conflict: &Conflict<'_>) -> String {
+    let (service, _) = conflict.route;
+    let (other_service, other_route) = conflict.other;
+    let host = &other_route.host;
+    if host.is_empty() || stack_of(service) == stack_of(other_service) {
+        return conflict.to_string();
+    }
+
+    format!("{conflict}\n    use another host, or first remove all routes for {host}")
 }

@@ -36,7 +36,7 @@ pub struct CreateFlags {
 }
 
 impl CreateFlags {
-    /// Creates the registry, waits until it responds, and prints the prefix for its image names.
+    /// Creates the registry, waits until it responds, and prints its address.
     pub async fn run(self, client: &Client) -> Result<()> {
         // Fail before the image is built.
         ensure!(
@@ -59,7 +59,10 @@ impl CreateFlags {
 
         let auth = cluster_registry(client).await?.auth.unwrap_or_default();
         wait_until_ready(client, &auth).await?;
-        Ok(output::line(format_args!("{}/", auth.registry))?)
+        Ok(output::line(format_args!(
+            "The registry is available as {} on every node.",
+            auth.registry
+        ))?)
     }
 }
 

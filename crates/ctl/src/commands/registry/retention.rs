@@ -116,14 +116,25 @@ async fn fetch(client: &Client) -> Result<RegistryRetention> {
 
 fn describe_schedule(retention: &RegistryRetention) -> String {
     match retention.period() {
-        Some(period) => format!("Garbage collection runs every {}.", duration::format(period)),
+        Some(period) => format!("Garbage collection runs every {}.", format_period(period)),
         None => "Garbage collection runs only on request.".to_owned(),
     }
 }
 
+/// Formats a period as the flags accept it: `30d` or `12h`, instead of `720h0m0s` or `12h0m0s`.
+fn format_period(period: Duration) -> String {
+    for (unit, suffix) in [(Duration::from_secs(24 * 3600), 'd'), (Duration::from_secs(3600), 'h')]
+    {
+        if period >= unit && period.as_nanos().is_multiple_of(unit.as_nanos()) {
+            return format!("{}{suffix}", period.as_secs() / unit.as_secs());
+        }
+    }
+    duration::format(period)
+}
+
 fn row(rule: &RetentionRule) -> Record {
     let keep_last = (rule.keep_last > 0).then(|| rule.keep_last.to_string());
-    let keep_within = rule.keep_within.as_ref().map(to_std).map(duration::format);
+    let keep_within = rule.keep_within.as_ref().map(to_std).map(format_period);
     Record::new()
         .set("Prefix", &rule.prefix)
         .set("KeepLast", rule.keep_last)
@@ -140,4 +151,16 @@ fn parse_schedule(text: &str) -> Result<SetRetentionScheduleRequest> {
         _ => Some(parse_with_days(text)?),
     };
     Ok(SetRetentionScheduleRequest { interval: interval.map(to_proto) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn periods_are_shown_as_they_were_entered() {
+        for text in ["30d", "1d", "36h", "1h30m5s", "10s", "0s"] {
+            assert_eq!(format_period(parse_with_days(text).unwrap()), text);
+        }
+    }
 }

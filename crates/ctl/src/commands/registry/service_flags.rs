@@ -60,7 +60,8 @@ impl ServiceFlags {
     /// Waits until the tasks of the service are running.
     pub async fn wait(&self, client: &Client, service_id: &str, name: &str) -> Result<()> {
         let targets = vec![WaitTarget::converge(service_id, name)];
-        progress::wait(client, targets, self.timeout.to_wait_options(false)).await?;
+        progress::wait(client, targets, self.timeout.to_wait_options(false).confirm_by_name())
+            .await?;
         Ok(())
     }
 

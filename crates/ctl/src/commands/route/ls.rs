@@ -13,8 +13,9 @@ use crate::output::listing::{Column, ListFlags, Listing};
 use crate::output::record::Record;
 
 const COLUMNS: &[Column] = &[
-    ("ROUTE", "Route"),
+    ("ROUTE", "_Route"),
     ("SERVICE", "Service"),
+    ("CONTAINER PORT", "Port"),
     ("STATE", "State"),
     ("ENDPOINTS", "Endpoints"),
     ("CERTIFICATE", "Certificate"),
@@ -43,9 +44,14 @@ impl LsFlags {
 
 fn row(status: &RouteStatus) -> Record {
     let route = status.route.clone().unwrap_or_default();
+    let name = route.name();
+    // In the table, `shop.example.com:80` would read as the address that clients connect to.
+    let without_port = route.to_string().replacen(&format!("{name}:{}", route.port), &name, 1);
+
     Record::new()
-        .set("Name", route.name())
+        .set("Name", name)
         .set("Route", route.to_string())
+        .set("_Route", without_port)
         .set("Host", &route.host)
         .set("Path", &route.path)
         .set("Port", route.port.to_string())
@@ -59,4 +65,19 @@ fn row(status: &RouteStatus) -> Record {
         .set("Certificate", describe_certificate(status))
         .set("Middleware", route.middleware_names().join(","))
         .set("Warnings", status.warnings.join("; "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn table_has_the_port_in_a_separate_column() {
+        let route = swarm_spec::route::parse("http://shop.test:8080").unwrap();
+        let row = row(&RouteStatus { route: Some(route), ..Default::default() });
+
+        assert_eq!(row["_Route"], "http://shop.test");
+        assert_eq!(row["Port"], "8080");
+        assert_eq!(row["Route"], "http://shop.test:8080");
+    }
 }

@@ -43,7 +43,8 @@ impl ChangeFlags {
         }
 
         let targets = result.services.iter().map(wait_target).collect();
-        progress::wait(client, targets, self.timeout.to_wait_options(self.quiet)).await?;
+        let options = self.timeout.to_wait_options(self.quiet).confirm_by_name();
+        progress::wait(client, targets, options).await?;
 
         let changed = result.services.iter().filter(|service| service.action.is_some());
         let service_ids = changed.map(|service| service.id.clone()).collect();

@@ -3,12 +3,16 @@
 use anyhow::{Result, bail};
 use clap::Args;
 use swarm_api::sanitize::escape_single_line;
-use swarm_api::{ChangeAction, ObjectChange};
+use swarm_api::stack::IMAGE_LABEL;
+use swarm_api::{ChangeAction, FieldChange, Kind, ObjectChange, id};
 use swarm_rpc::DiffStackRequest;
 
 use super::revision_parser;
 use crate::client::{Client, call};
 use crate::output;
+
+const IMAGE_PATH: &str = "task.container.image";
+const LABELS_PREFIX: &str = "annotations.labels.";
 
 #[derive(Args, Debug)]
 pub struct DiffFlags {
@@ -59,14 +63,45 @@ pub fn format_changes(changes: &[ObjectChange]) -> String {
         };
         text += &format!("{sign} {} {}\n", change.noun(), change.name);
 
+        let has_new_image = change.fields.iter().any(|field| field.path == IMAGE_PATH);
         for field in &change.fields {
-            let before = format_value(field.before.as_deref());
-            let after = format_value(field.after.as_deref());
-            let line = format!("{}: {before} -> {after}", field.path);
-            text += &format!("    {}\n", escape_single_line(&line));
+            // This label only repeats the name of the image.
+            if has_new_image && field.path.strip_prefix(LABELS_PREFIX) == Some(IMAGE_LABEL) {
+                continue;
+            }
+            text += &format!("    {}\n", escape_single_line(&format_field(change.kind(), field)));
         }
     }
     text
+}
+
+fn format_field(kind: Kind, field: &FieldChange) -> String {
+    let mut before = format_value(field.before.as_deref());
+    let mut after = format_value(field.after.as_deref());
+    if field.path == IMAGE_PATH && shorten_digest(before) != shorten_digest(after) {
+        before = shorten_digest(before);
+        after = shorten_digest(after);
+    }
+
+    format!("{}: {before} -> {after}", field_name(kind, &field.path))
+}
+
+/// Omits the levels of a path that a Compose file does not have: `task.container.image` is `image`.
+fn field_name(kind: Kind, path: &str) -> String {
+    if let Some(label) = path.strip_prefix(LABELS_PREFIX) {
+        // The `labels` of a service in a Compose file are those of its containers.
+        let parent = if kind == Kind::Service { "deploy.labels" } else { "labels" };
+        return format!("{parent}.{label}");
+    }
+
+    let name = path.strip_prefix("task.container.").or_else(|| path.strip_prefix("task."));
+    name.unwrap_or(path).to_owned()
+}
+
+/// Truncates the digest at the end of an image reference like an ID.
+fn shorten_digest(image: &str) -> &str {
+    let Some((_, digest)) = image.split_once("@sha256:") else { return image };
+    &image[..image.len() - digest.len() + id::short(digest).len()]
 }
 
 fn format_value(value: Option<&str>) -> &str {
@@ -80,6 +115,51 @@ fn format_value(value: Option<&str>) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn format_service(fields: &[(&str, &str, &str)]) -> String {
+        let fields = fields.iter().map(|&(path, before, after)| FieldChange {
+            path: path.into(),
+            before: Some(before.into()),
+            after: Some(after.into()),
+        });
+        format_changes(&[ObjectChange {
+            kind: Kind::Service.into(),
+            action: ChangeAction::Updated.into(),
+            name: "web".into(),
+            fields: fields.collect(),
+        }])
+    }
+
+    #[test]
+    fn shows_short_names_and_digests() {
+        let old = format!("nginx:1@sha256:{}", "a".repeat(64));
+        let new = format!("nginx:2@sha256:{}", "b".repeat(64));
+        let text = format_service(&[
+            ("annotations.labels.com.docker.stack.image", "nginx:1", "nginx:2"),
+            ("annotations.labels.team", "a", "b"),
+            ("task.container.image", &old, &new),
+            ("task.container.labels.team", "c", "d"),
+        ]);
+
+        let expected = [
+            "~ service web",
+            "    deploy.labels.team: a -> b",
+            "    image: nginx:1@sha256:aaaaaaaaaaaa -> nginx:2@sha256:bbbbbbbbbbbb",
+            "    labels.team: c -> d",
+        ];
+        assert_eq!(text.lines().collect::<Vec<_>>(), expected);
+    }
+
+    #[test]
+    fn never_hides_the_only_difference() {
+        let text =
+            format_service(&[("annotations.labels.com.docker.stack.image", "a", "a:latest")]);
+        assert!(text.contains("a -> a:latest"), "{text}");
+
+        let [old, new] = [1, 2].map(|last| format!("nginx@sha256:{last:064}"));
+        let text = format_service(&[("task.container.image", &old, &new)]);
+        assert!(text.contains(&format!("{old} -> {new}")), "{text}");
+    }
 
     #[test]
     fn base_defaults_to_revision_before_target() {

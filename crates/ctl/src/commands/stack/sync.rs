@@ -119,7 +119,8 @@ impl WaitFlags {
         if targets.is_empty() {
             return Ok(());
         }
-        progress::wait(client, targets, self.timeout.to_wait_options(self.quiet)).await
+        let options = self.timeout.to_wait_options(self.quiet).confirm_by_name();
+        progress::wait(client, targets, options).await
     }
 
     async fn wait_with_timeout(

@@ -6,7 +6,6 @@ use anyhow::{Context, Result};
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use swarm_docker_types::display::format_ago;
-use swarm_docker_types::time::rfc3339;
 use swarm_rpc::{FailoverVolumeRequest, VolumeSummary};
 
 use super::lookup::find_managed;
@@ -59,7 +58,7 @@ impl FailoverFlags {
 fn describe_loss(summary: &VolumeSummary, now: SystemTime) -> Option<String> {
     let volume = summary.volume.as_ref()?;
     let standby = volume.standby.as_ref()?;
-    let captured_at = Some(standby.captured_at.as_ref()?);
+    let captured_at = standby.captured_at.as_ref()?;
 
     if volume.has_up_to_date_standby() {
         return Some(format!(
@@ -72,8 +71,8 @@ fn describe_loss(summary: &VolumeSummary, now: SystemTime) -> Option<String> {
         "Writes to volume {} since {} ({}) will be lost. Its tasks will restart on node {}, and \
          the copy on node {} is kept",
         summary.name,
-        rfc3339(captured_at),
-        format_ago(captured_at, now).to_lowercase(),
+        output::format_time(captured_at.seconds),
+        format_ago(Some(captured_at), now).to_lowercase(),
         standby.hostname,
         summary.hostname
     ))

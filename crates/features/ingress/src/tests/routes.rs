@@ -76,7 +76,11 @@ async fn deployment_moves_route_and_conflict_names_both_services() {
         "services.shop_api: route a.test of service shop_api conflicts with route a.test of \
          service shop_web: both match the same requests"
     );
-    assert_contains(&create(&context, routed("blog_web", &["a.test/b"])).await, "stack shop");
+    let error = create(&context, routed("blog_web", &["a.test/b"])).await;
+    assert_contains(
+        &error,
+        "stack shop\n    use another host, or first remove all routes for a.test",
+    );
     deploy(&context, stack(&["b.test"], &[])).await.unwrap();
     assert_eq!(create(&context, routed("blog_web", &["a.test/b"])).await, "");
     assert_contains(&roll_back(&context, 0).await.unwrap_err(), "belongs to stack blog");

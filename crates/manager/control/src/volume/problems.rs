@@ -141,7 +141,7 @@ fn check_availability(view: &View, volume: &Volume, report: &mut Report) {
         format!("{alternative}run 'swarmctl volume restore {name}'")
     };
 
-    // The reason that the volume's tasks show has a remedy of its own, which would be repeated here.
+    // The reason that the volume's tasks show has its own remedy, which would be repeated here.
     let is_only_down = can_return && volume.conflicts.is_empty() && !volume.is_reverted();
     let cause = match view.owner_of(volume).filter(|_| is_only_down) {
         Some(node) => format!("its data is on node {}, which is down", node.hostname()),

@@ -16,7 +16,7 @@ use crate::output::record::Record;
 
 const COLUMNS: &[Column] = &[
     ("ID", "ID"),
-    ("CREATED", "CreatedAt"),
+    ("CREATED", "_CreatedAt"),
     ("SIZE", "Size"),
     ("ADDED", "Added"),
     ("CONSISTENCY", "Consistency"),
@@ -69,9 +69,17 @@ impl LsFlags {
             ));
         }
 
-        let rows = response.backups.iter().map(|backup| row(backup, self.no_trunc)).collect();
+        let rows = response.backups.iter().map(|backup| table_row(backup, self.no_trunc)).collect();
         Listing { columns: COLUMNS, rows, quiet_field: "ID" }.print(&self.list)
     }
+}
+
+/// Adds the time for the table. It is rounded up to a second, because `volume restore --at` would
+/// select the previous backup with an earlier time.
+fn table_row(backup: &Backup, no_trunc: bool) -> Record {
+    let seconds =
+        backup.created_at.map(|time| time.seconds.saturating_add((time.nanos > 0).into()));
+    row(backup, no_trunc).set("_CreatedAt", seconds.map(output::format_time).unwrap_or_default())
 }
 
 /// Converts a backup to a row. The time is exact, so that `volume restore --at` selects this backup
@@ -95,5 +103,21 @@ fn note(backup: &Backup) -> &'static str {
         (true, true) => "shrunk",
         (false, false) => "other cluster",
         (true, false) => "shrunk, other cluster",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_api::time::from_nanos;
+
+    use super::*;
+
+    #[test]
+    fn time_in_the_table_is_not_before_the_backup() {
+        let backup = Backup { created_at: Some(from_nanos(1_200_000_000)), ..Default::default() };
+        let row = table_row(&backup, false);
+
+        assert_eq!(row["_CreatedAt"], "1970-01-01T00:00:02Z");
+        assert_eq!(row["CreatedAt"], "1970-01-01T00:00:01.200000000Z");
     }
 }
