@@ -40,6 +40,9 @@ fn gvisor_service_resolves_names_and_updates_without_failed_requests() {
     assert!(stats.total() > 0 && stats.failed.is_empty(), "{stats}\n{:#?}", stats.failed);
 
     cluster.shell("m1", "swarmctl run -d --name box --runtime runsc busybox sleep 999").ok();
+    let copy = "swarmctl cp /etc/passwd box:/tmp/ && swarmctl exec box cat /tmp/passwd";
+    assert!(cluster.shell("m1", copy).ok().contains("root:"));
+
     for flag in ["--pid", "--ipc"] {
         let join = format!("swarmctl run --rm {flag} container:box busybox true");
         assert!(cluster.shell("m1", &join).failure().contains("runsc does not support sharing"));

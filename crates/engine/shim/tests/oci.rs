@@ -246,6 +246,25 @@ fn gvisor_runs_a_container() {
 }
 
 #[test]
+#[ignore = "needs root, runsc"]
+fn gvisor_keeps_tmp_in_the_root_filesystem_unless_it_is_mounted() {
+    let script = "busybox mkdir -p /tmp; echo a > /tmp/file";
+
+    let mut container = Container::start(&runsc(), script, &json!({}));
+    assert_eq!(container.exit_code(), 0);
+    assert_eq!(fs::read_to_string(container.path("upper/tmp/file")).unwrap(), "a\n");
+
+    let volume = tempfile::tempdir().unwrap();
+    let mounts = json!({ "mounts": [{ "Bind": {
+        "source": volume.path(), "target": "/tmp", "read_only": false,
+        "propagation": "rprivate", "recursive": true, "copy_up": false, "flags": 0,
+    }}]});
+    let mut container = Container::start(&runsc(), script, &mounts);
+    assert_eq!(container.exit_code(), 0);
+    assert_eq!(fs::read_to_string(volume.path().join("file")).unwrap(), "a\n");
+}
+
+#[test]
 #[ignore = "needs root, runc, runsc, tini"]
 fn init_is_the_first_process_and_forwards_signals() {
     for runtime in [runc(), runsc()] {

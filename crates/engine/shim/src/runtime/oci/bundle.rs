@@ -11,7 +11,7 @@ use nix::sys::statvfs::{FsFlags, statvfs};
 use serde_json::{Value, json};
 
 use crate::error::{Context, OperationError};
-use crate::oci_runtime::find_init;
+use crate::oci_runtime::{OciRuntime, find_init};
 use crate::plan::{Devices, Plan, SeccompFilter, ShmSource};
 use crate::profile::device;
 use crate::profile::seccomp::{Condition, allow_rules};
@@ -33,6 +33,9 @@ pub fn config(
     staged: &[StagedMount],
 ) -> Result<Value, OperationError> {
     let mut mounts = system_mounts(plan);
+    if plan.runtime.as_ref().is_some_and(OciRuntime::is_gvisor) {
+        mounts.push(tmp_placeholder());
+    }
     for mount in staged {
         mounts.push(bind_mount(&mount.source, &mount.target)?);
     }
@@ -130,6 +133,16 @@ fn system_mounts(plan: &Plan) -> Vec<Value> {
         }
     }
     mounts
+}
+
+/// Returns an entry that keeps `/tmp` in the root filesystem of a gVisor container.
+///
+/// Unless the configuration lists `/tmp`, gVisor covers an empty `/tmp` with a tmpfs that `cp`,
+/// `diff` and `commit` cannot reach. gVisor skips an entry of an unknown type, so nothing is mounted
+/// and no path of the image is resolved. See `mountTmp` and `getMountNameAndOptions` in
+/// <https://github.com/google/gvisor/blob/master/runsc/boot/vfs.go>.
+fn tmp_placeholder() -> Value {
+    json!({ "destination": "/tmp", "type": "placeholder" })
 }
 
 /// Describes a bind mount with the flags of its source, which a runtime would otherwise reset.
