@@ -3,6 +3,7 @@
 pub mod archive;
 pub mod block_io;
 pub mod filter;
+pub mod health;
 pub mod key_file;
 pub mod labels;
 pub mod terminal;

@@ -1,7 +1,5 @@
 //! Flags for the main process, health check and logging.
 
-use std::time::Duration;
-
 use anyhow::{Result, bail};
 use clap::Args;
 use swarm_docker_types::container::{ContainerConfig, CreateRequest, Healthcheck, LogConfig};
@@ -11,6 +9,7 @@ use swarm_docker_types::time::nanos_or_zero;
 use super::super::streams::console_size;
 use super::parse_pairs;
 use crate::commands::service::{parse_env, read_env_file};
+use crate::input::health::HealthOptions;
 use crate::input::labels;
 
 #[derive(Args, Debug)]
@@ -67,24 +66,8 @@ pub struct ProcessFlags {
 // Health check options.
 #[derive(Args, Debug)]
 struct HealthFlags {
-    /// Health check command, run in a shell
-    #[arg(long, value_name = "COMMAND")]
-    health_cmd: Option<String>,
-    /// Interval between health checks
-    #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
-    health_interval: Option<Duration>,
-    /// Timeout for each health check
-    #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
-    health_timeout: Option<Duration>,
-    /// Start period during which failed checks are not counted
-    #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
-    health_start_period: Option<Duration>,
-    /// Health check interval within the start period
-    #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
-    health_start_interval: Option<Duration>,
-    /// Number of failed checks in a row that mark the container unhealthy
-    #[arg(long, value_name = "N")]
-    health_retries: Option<u32>,
+    #[command(flatten)]
+    options: HealthOptions,
     /// Disable health checks, including the image's HEALTHCHECK
     #[arg(long)]
     no_healthcheck: bool,
@@ -135,17 +118,18 @@ impl ProcessFlags {
 
 impl HealthFlags {
     fn to_healthcheck(&self) -> Result<Option<Healthcheck>> {
-        let test = match &self.health_cmd {
+        let options = &self.options;
+        let test = match &options.health_cmd {
             Some(command) => vec!["CMD-SHELL".into(), command.clone()],
             None => Vec::new(),
         };
         let check = Healthcheck {
             test,
-            interval: nanos_or_zero(self.health_interval).cast_signed(),
-            timeout: nanos_or_zero(self.health_timeout).cast_signed(),
-            start_period: nanos_or_zero(self.health_start_period).cast_signed(),
-            start_interval: nanos_or_zero(self.health_start_interval).cast_signed(),
-            retries: self.health_retries.unwrap_or(0).into(),
+            interval: nanos_or_zero(options.health_interval).cast_signed(),
+            timeout: nanos_or_zero(options.health_timeout).cast_signed(),
+            start_period: nanos_or_zero(options.health_start_period).cast_signed(),
+            start_interval: nanos_or_zero(options.health_start_interval).cast_signed(),
+            retries: options.health_retries.unwrap_or(0).into(),
         };
         let has_options = check != Healthcheck::default();
 

@@ -3,59 +3,60 @@
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use clap::Args;
+use clap::{Arg, Args};
 use swarm_api::time::to_proto;
 use swarm_api::{ContainerSpec, HealthConfig};
+
+use crate::input::health::HealthOptions;
 
 /// Minimum non-zero value of a health check duration.
 const MIN_DURATION: Duration = Duration::from_millis(1);
 
 // Health check options for `service create` and `service update`.
 #[derive(Args, Debug, Default, PartialEq)]
+#[command(mut_args(with_default_in_help))]
 pub struct HealthFlags {
-    /// Health check command, run in a shell
-    #[arg(long, value_name = "COMMAND")]
-    health_cmd: Option<String>,
-    /// Interval between health checks (default: 30s)
-    #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
-    health_interval: Option<Duration>,
-    /// Timeout for each health check (default: 30s)
-    #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
-    health_timeout: Option<Duration>,
-    /// Start period during which failed checks are not counted (default: 0s)
-    #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
-    health_start_period: Option<Duration>,
-    /// Health check interval within the start period (default: 5s)
-    #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
-    health_start_interval: Option<Duration>,
-    /// Number of failed checks in a row that mark the container unhealthy (default: 3)
-    #[arg(long, value_name = "N")]
-    health_retries: Option<u32>,
+    #[command(flatten)]
+    options: HealthOptions,
     /// Disable health checks, including the image's HEALTHCHECK
     #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     #[arg(value_name = "true|false")]
     no_healthcheck: Option<bool>,
 }
 
-impl HealthFlags {
-    fn has_options(&self) -> bool {
-        self.health_cmd.is_some() || self.health_retries.is_some() || !self.durations().is_empty()
-    }
+/// Appends the default of a health check setting to its help.
+fn with_default_in_help(arg: Arg) -> Arg {
+    let default = match arg.get_id().as_str() {
+        "health_interval" | "health_timeout" => "30s",
+        "health_start_period" => "0s",
+        "health_start_interval" => "5s",
+        "health_retries" => "3",
+        _ => return arg,
+    };
 
+    let help = arg.get_help().map(ToString::to_string).unwrap_or_default();
+    arg.help(format!("{help} (default: {default})"))
+}
+
+impl HealthFlags {
     fn durations(&self) -> Vec<(&'static str, Duration)> {
+        let options = &self.options;
         let all = [
-            ("--health-interval", self.health_interval),
-            ("--health-timeout", self.health_timeout),
-            ("--health-start-period", self.health_start_period),
-            ("--health-start-interval", self.health_start_interval),
+            ("--health-interval", options.health_interval),
+            ("--health-timeout", options.health_timeout),
+            ("--health-start-period", options.health_start_period),
+            ("--health-start-interval", options.health_start_interval),
         ];
         all.into_iter().filter_map(|(name, duration)| Some((name, duration?))).collect()
     }
 
     /// Updates `container` with the specified options.
     pub fn apply(&self, container: &mut ContainerSpec) -> Result<()> {
+        let options = &self.options;
+        let has_options = *options != HealthOptions::default();
+
         if self.no_healthcheck == Some(true) {
-            if self.has_options() {
+            if has_options {
                 bail!("--no-healthcheck conflicts with --health-* options");
             }
             let test = vec!["NONE".to_owned()];
@@ -63,7 +64,7 @@ impl HealthFlags {
             return Ok(());
         }
 
-        if !self.has_options() {
+        if !has_options {
             return Ok(());
         }
 
@@ -78,7 +79,7 @@ impl HealthFlags {
         if health.test.first().is_some_and(|kind| kind == "NONE") {
             health.test.clear();
         }
-        if let Some(command) = &self.health_cmd {
+        if let Some(command) = &options.health_cmd {
             health.test = if command.is_empty() {
                 Vec::new()
             } else {
@@ -86,11 +87,12 @@ impl HealthFlags {
             };
         }
 
-        health.interval = self.health_interval.map(to_proto).or(health.interval);
-        health.timeout = self.health_timeout.map(to_proto).or(health.timeout);
-        health.start_period = self.health_start_period.map(to_proto).or(health.start_period);
-        health.start_interval = self.health_start_interval.map(to_proto).or(health.start_interval);
-        health.retries = self.health_retries.unwrap_or(health.retries);
+        health.interval = options.health_interval.map(to_proto).or(health.interval);
+        health.timeout = options.health_timeout.map(to_proto).or(health.timeout);
+        health.start_period = options.health_start_period.map(to_proto).or(health.start_period);
+        health.start_interval =
+            options.health_start_interval.map(to_proto).or(health.start_interval);
+        health.retries = options.health_retries.unwrap_or(health.retries);
         Ok(())
     }
 }
