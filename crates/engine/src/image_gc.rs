@@ -11,7 +11,7 @@ use std::time::{Duration, SystemTime};
 
 use futures::future::BoxFuture;
 use swarm_disk::DiskSpace;
-use swarm_image::{GcCandidate, ImageSummary};
+use swarm_image::{Force, GcCandidate, ImageSummary};
 
 use crate::Engine;
 
@@ -143,7 +143,7 @@ async fn remove_unused_images(
         }
         // A container may have been created from the image since it was listed.
         if !images_in_use(engine).contains(&candidate.id) {
-            engine.images().remove(&candidate.digest, true, HashMap::new()).await?;
+            engine.images().remove(&candidate.digest, Force::Yes, HashMap::new()).await?;
             tracing::info!(image = candidate.id, "removed unused image to free disk space");
         }
     }

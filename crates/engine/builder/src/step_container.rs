@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use swarm_engine::{ContainerSpec, RemoveVolumes, Rootfs, SecretEnv, SecretFile};
+use swarm_standalone::IfRunning;
 use swarm_standalone::host_config::ContainerSettings;
 
 use crate::error::Result;
@@ -81,6 +82,5 @@ impl Drop for StepContainer {
 }
 
 async fn remove(session: &BuildSession, id: &str) -> Result<()> {
-    let force = true;
-    Ok(session.builder.containers.remove(id, force, RemoveVolumes::Anonymous).await?)
+    Ok(session.builder.containers.remove(id, IfRunning::Kill, RemoveVolumes::Anonymous).await?)
 }

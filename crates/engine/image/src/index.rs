@@ -418,10 +418,10 @@ mod tests {
         assert_ne!(amended, digest);
         store.tag("both:1", "same:1").await.unwrap();
         for name in ["app:1", "both:1"] {
-            store.remove(name, false, [].into()).await.unwrap();
+            store.remove(name, crate::Force::No, [].into()).await.unwrap();
         }
         assert_eq!(store.get_for_platform("same:1", &platform).await.unwrap().id, other.id);
-        store.remove("same:1", false, [].into()).await.unwrap();
+        store.remove("same:1", crate::Force::No, [].into()).await.unwrap();
         assert_eq!(count_entries(&dir.path().join("images/blobs/sha256")), 0);
     }
 }

@@ -102,7 +102,7 @@ pub use self::registry::{
     InvalidMirror, Mirror, RegistryAccess, RegistryAuth, RegistryLookup, TrustedRegistries,
     TrustedRegistry,
 };
-pub use self::remove::{ImageUser, Removed};
+pub use self::remove::{Force, ImageUser, Removed};
 pub use self::repository::{
     Attachment, CopyResult, Repository, RepositoryAccess, attachment_subject, signature_tag,
 };

@@ -31,6 +31,13 @@ pub enum Removed {
     Deleted(String),
 }
 
+/// Whether a removal overrides conflicts, as `docker rmi --force` does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Force {
+    No,
+    Yes,
+}
+
 impl ImageStore {
     /// Removes a name, and deletes the image if no tags remain.
     ///
@@ -41,10 +48,11 @@ impl ImageStore {
     pub async fn remove(
         &self,
         name: &str,
-        force: bool,
+        force: Force,
         in_use: HashMap<String, ImageUser>,
     ) -> Result<Vec<Removed>> {
         let name = name.to_owned();
+        let force = force == Force::Yes;
         self.with_catalog_lock(move |inner| inner.remove(&name, force, &in_use)).await
     }
 }

@@ -118,7 +118,7 @@ async fn images_survive_power_loss_at_any_write() {
     let recorder = swarm_disk::PowerLossRecorder::start(dir.path(), copies.path());
     load_image(&store, "web:2", &layer("y")).await;
     store.tag("web:1", "web:3").await.unwrap();
-    store.remove("web:2", false, [].into()).await.unwrap();
+    store.remove("web:2", Force::No, [].into()).await.unwrap();
     let copies = recorder.finish().unwrap();
     assert!(copies.len() >= 12, "{copies:?}");
     for copy in copies {
@@ -261,27 +261,27 @@ async fn remove_keeps_shared_and_in_use_content() {
         store.layer_dirs(&store.get(name).await.unwrap()).await.unwrap();
     }
 
-    let error = store.remove(&one.id, false, [].into()).await.unwrap_err();
+    let error = store.remove(&one.id, Force::No, [].into()).await.unwrap_err();
     assert!(error.to_string().contains("multiple repositories"), "{error}");
-    let removed = store.remove("alias:1", false, [].into()).await.unwrap();
+    let removed = store.remove("alias:1", Force::No, [].into()).await.unwrap();
     assert_eq!(removed, [Removed::Untagged("alias:1".into())]);
     let user = crate::ImageUser { container_id: "c1".into(), is_running: true };
     let used = std::collections::HashMap::from([(one.id.clone(), user)]);
-    let error = store.remove("one:1", false, used.clone()).await.unwrap_err();
+    let error = store.remove("one:1", Force::No, used.clone()).await.unwrap_err();
     assert!(error.to_string().contains("container c1 is using"), "{error}");
-    store.remove("one:1", true, used).await.unwrap();
+    store.remove("one:1", Force::Yes, used).await.unwrap();
     assert!(
         store.get(&one.id).await.is_ok(),
         "content should be retained while the image is in use"
     );
-    let removed = store.remove(&one.id, false, [].into()).await.unwrap();
+    let removed = store.remove(&one.id, Force::No, [].into()).await.unwrap();
     assert_eq!(removed, [Removed::Deleted(one.id.clone())]);
 
     assert_eq!(store.layer_dirs(&two).await.unwrap().len(), 2);
     let (blobs, layers) =
         (dir.path().join("images/blobs/sha256"), dir.path().join("images/layers"));
     assert_eq!((count_entries(&blobs), count_entries(&layers)), (4, 2));
-    store.remove("two:1", false, [].into()).await.unwrap();
+    store.remove("two:1", Force::No, [].into()).await.unwrap();
     assert_eq!((count_entries(&blobs), count_entries(&layers)), (0, 0));
 }
 

@@ -48,3 +48,4 @@ mod supervise;
 pub use containers::{Containers, ContainersConfig};
 pub use error::ContainersError;
 pub use links::HOST_NETWORK_LINK_CONFLICT;
+pub use remove::IfRunning;

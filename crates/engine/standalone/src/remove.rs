@@ -6,16 +6,29 @@ use crate::containers::Containers;
 use crate::error::{ContainersError, Result};
 use crate::host_config::{ContainerSettings, NetworkMode};
 
+/// What a removal does if the container is running, paused or restarting.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum IfRunning {
+    Fail,
+    /// Kills the container first, as `docker rm --force` does.
+    Kill,
+}
+
 impl Containers {
-    /// Removes a container. With `force`, a running container is killed first.
+    /// Removes a container.
     ///
     /// As in Docker, a task's container can also be removed, and its service then creates a
     /// replacement task.
-    pub async fn remove(&self, reference: &str, force: bool, volumes: RemoveVolumes) -> Result<()> {
+    pub async fn remove(
+        &self,
+        reference: &str,
+        if_running: IfRunning,
+        volumes: RemoveVolumes,
+    ) -> Result<()> {
         let container = self.inner.engine.inspect(reference)?;
         let id = container.id.clone();
         if container.owner() == Owner::Task {
-            self.ensure_removable(&id, force)?;
+            self.ensure_removable(&id, if_running)?;
             self.inner.engine.kill_and_wait(&id).await?;
             return Ok(self.inner.engine.remove(&id, volumes).await?);
         }
@@ -24,7 +37,7 @@ impl Containers {
         let _guard = entry.op_lock.lock().await;
         // Check again, because the container may have been started or removed before the lock was
         // acquired.
-        self.ensure_removable(&id, force)?;
+        self.ensure_removable(&id, if_running)?;
 
         self.cancel_restart(&id);
         self.inner.engine.kill_and_wait(&id).await?;
@@ -34,7 +47,7 @@ impl Containers {
         Ok(())
     }
 
-    fn ensure_removable(&self, id: &str, force: bool) -> Result<()> {
+    fn ensure_removable(&self, id: &str, if_running: IfRunning) -> Result<()> {
         let container = self.inner.engine.inspect(id)?;
         let state = match container.phase {
             _ if self.is_restarting(&container) => "restarting",
@@ -43,7 +56,7 @@ impl Containers {
             Phase::Created | Phase::Exited(_) => return Ok(()),
         };
 
-        if force {
+        if if_running == IfRunning::Kill {
             return Ok(());
         }
         let name = &container.name;
@@ -132,7 +145,7 @@ impl Containers {
         for container in self.list_standalone() {
             let is_stopped = container.phase != Phase::Running && !self.is_restarting(&container);
             if is_stopped && filter(&container) {
-                match self.remove(&container.id, false, RemoveVolumes::Keep).await {
+                match self.remove(&container.id, IfRunning::Fail, RemoveVolumes::Keep).await {
                     Ok(()) => removed.push(container.id),
                     // The container was removed or started concurrently.
                     Err(

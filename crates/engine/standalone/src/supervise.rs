@@ -13,6 +13,7 @@ use crate::auto_start::AutoStart;
 use crate::containers::{Containers, RuntimeState};
 use crate::error::Result;
 use crate::host_config::{ContainerSettings, NetworkMode, PortRange};
+use crate::remove::IfRunning;
 use crate::restart::next_restart_delay;
 
 impl Containers {
@@ -105,7 +106,9 @@ impl Containers {
                 }
                 self.spawn_exit_handler(id.clone());
             }
-            ResumeAction::ForceRemove => self.remove(id, true, RemoveVolumes::Anonymous).await?,
+            ResumeAction::ForceRemove => {
+                self.remove(id, IfRunning::Kill, RemoveVolumes::Anonymous).await?
+            }
             ResumeAction::Remove => self.remove_exited_locked(id).await,
             ResumeAction::Start => {
                 // The addresses of the previous run must not appear in DNS records or links.

@@ -23,7 +23,7 @@ pub use http::{Method, StatusCode, header};
 pub use url::Url;
 
 pub use self::client::{Client, Follow, Options};
-pub use self::error::{Error, root_cause};
+pub use self::error::Error;
 pub use self::proxy::ProxySettings;
 pub use self::request::{Body, Request};
 pub use self::response::{Response, ResponseBody, retry_after};

@@ -10,7 +10,7 @@ use futures::{FutureExt, StreamExt};
 use swarm_api::scanner::CHUNK_SIZE;
 use swarm_api::{ImageAccess, RegistryAuth};
 use swarm_engine::Engine;
-use swarm_image::{Image, ImageError, Restriction};
+use swarm_image::{Force, Image, ImageError, Restriction};
 use swarm_reference::ImageRef;
 use tokio::sync::{OwnedRwLockReadGuard, watch};
 use tokio_util::io::{ReaderStream, SyncIoBridge};
@@ -161,8 +161,7 @@ impl Fetcher {
             return;
         }
 
-        let force = false;
-        if let Err(error) = self.images.remove(name, force, HashMap::new()).await {
+        if let Err(error) = self.images.remove(name, Force::No, HashMap::new()).await {
             tracing::warn!(image = name, %error, "failed to remove scanned image");
         }
     }

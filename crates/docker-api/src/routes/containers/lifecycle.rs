@@ -12,8 +12,8 @@ use swarm_docker_types::container::{PruneReport, UpdateResponse};
 use swarm_docker_types::non_empty;
 use swarm_engine::{ContainerState, Phase, RemoveVolumes, TerminalSize, parse_signal};
 use swarm_spec::filter::FilterSet;
-use swarm_standalone::ContainersError;
 use swarm_standalone::host_config::ContainerSettings;
+use swarm_standalone::{ContainersError, IfRunning};
 
 use super::{find, limits};
 use crate::api::Api;
@@ -251,7 +251,8 @@ pub async fn remove(
     }
 
     let volumes = if query.flag("v") { RemoveVolumes::Anonymous } else { RemoveVolumes::Keep };
-    api.containers().remove(&find(&api, &id)?.id, query.flag("force"), volumes).await?;
+    let if_running = if query.flag("force") { IfRunning::Kill } else { IfRunning::Fail };
+    api.containers().remove(&find(&api, &id)?.id, if_running, volumes).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 

@@ -7,7 +7,7 @@ use axum::response::Json;
 use swarm_docker_types::image::{PruneReport, Removal};
 use swarm_docker_types::non_empty;
 use swarm_engine::Phase;
-use swarm_image::{ImageError, ImageSummary, ImageUser, Removed};
+use swarm_image::{Force, ImageError, ImageSummary, ImageUser, Removed};
 use swarm_reference::ImageRef;
 use swarm_spec::filter::{BOOL_VALUES, is_true};
 
@@ -69,7 +69,8 @@ pub async fn remove(
 
     let image = find(&api, &name).await?;
     platform::check_whole_image(&api, &name, &query, "platforms").await?;
-    let removed = api.engine().images().remove(&name, query.flag("force"), used_images(&api)).await;
+    let force = if query.flag("force") { Force::Yes } else { Force::No };
+    let removed = api.engine().images().remove(&name, force, used_images(&api)).await;
     let removed = removed.map_err(|error| map_not_found(&name, error))?;
 
     emit_removal_events(&api, &image.id, &image.config.labels, &removed);
@@ -124,8 +125,11 @@ async fn prune_image(api: &Api, image: &ImageSummary) -> Result<Vec<Removed>> {
     let containers = api.engine().list();
     let users = containers.iter().filter(|container| container.image_id == image.id);
     let used_names: Vec<&str> = users.map(|container| container.spec().image.as_str()).collect();
-    let force = used_names.is_empty();
-    let names = if force { vec![&image.digest] } else { spare_tags(&image.repo_tags, &used_names) };
+    let (names, force) = if used_names.is_empty() {
+        (vec![&image.digest], Force::Yes)
+    } else {
+        (spare_tags(&image.repo_tags, &used_names), Force::No)
+    };
 
     let mut removed = Vec::new();
     for name in names {

@@ -45,6 +45,7 @@ pub struct SpawnedExec {
     /// Status pipe. Closed on a successful exec; otherwise contains the failure.
     pub status_pipe: OwnedFd,
     pub streams: ParentStdio,
+    pub has_terminal: bool,
     /// Whether `pid` is the [`reaper`] of the command.
     pub is_reaper: bool,
     /// The command, if `pid` only represents it on the host.
@@ -104,13 +105,14 @@ pub fn spawn(
 ) -> Result<SpawnedExec, Failure> {
     let is_reaper =
         matches!(kind, ExecKind::Command(_)) && uses_reaper(&read_plan::<Plan>(target.dir)?);
+    let terminal_size = options.and_then(|options| options.terminal);
+    let has_terminal = terminal_size.is_some();
     let spawned = |pid, status_pipe, streams| {
         let sandboxed = target.runtime.and_then(Driver::last_sandbox_process);
-        SpawnedExec { pid, status_pipe, streams, is_reaper, sandboxed }
+        SpawnedExec { pid, status_pipe, streams, has_terminal, is_reaper, sandboxed }
     };
 
-    let terminal_size = options.and_then(|options| options.terminal);
-    if terminal_size.is_some() {
+    if has_terminal {
         let (child_stdio, socket) = stdio::terminal_socket()?;
         let (pid, status_pipe) = start(target, kind, child_stdio, terminal_size)?;
         let Some(parent_stdio) = receive_terminal(&socket) else {

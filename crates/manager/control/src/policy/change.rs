@@ -84,7 +84,11 @@ pub fn allow_repository(
 
 /// Removes the policy of a stack, so that only admins may write it. If operators could enter its
 /// tasks, this only starts the removal.
-pub(super) fn remove(tx: &mut Transaction, stack: &str, confirm: bool) -> Result<(), ApiError> {
+pub(super) fn remove(
+    tx: &mut Transaction,
+    request: &RemoveStackPolicyRequest,
+) -> Result<(), ApiError> {
+    let stack = request.stack.as_str();
     let mut cluster = stored_cluster(tx.view())?.clone();
     let Some(mut policy) = cluster.stack_policies.remove(stack) else {
         return Err(ApiError::NotFound(format!("stack {stack} has no stored policy")));
@@ -96,7 +100,7 @@ pub(super) fn remove(tx: &mut Transaction, stack: &str, confirm: bool) -> Result
             client.name
         )));
     }
-    if policy.had_operators && !trust::raise(tx, stack, &mut policy, confirm)? {
+    if policy.had_operators && !trust::raise(tx, stack, &mut policy, request.confirm)? {
         policy.set_transition(PolicyTransition::Removal);
         cluster.stack_policies.insert(stack.to_owned(), policy);
     }

@@ -48,7 +48,7 @@ pub async fn remove(
     context: &ControlContext,
     request: RemoveStackPolicyRequest,
 ) -> Result<RemoveStackPolicyResponse, ApiError> {
-    context.write_idempotent(|tx| change::remove(tx, &request.stack, request.confirm)).await?;
+    context.write_idempotent(|tx| change::remove(tx, &request)).await?;
     Ok(RemoveStackPolicyResponse {})
 }
 

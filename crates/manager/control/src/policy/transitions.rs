@@ -10,6 +10,7 @@ use swarm_controller::changes::affects;
 use swarm_controller::{Controller, JobError, Jobs, Next};
 use swarm_problem::{Check, Kind, Object, Report, Severity};
 use swarm_raft_store::{Change, Transaction, View};
+use swarm_rpc::RemoveStackPolicyRequest;
 
 use super::{change, trust};
 use crate::context::ControlContext;
@@ -53,12 +54,13 @@ impl Controller for PolicyTransitions {
 
 /// Repeats the request that was confirmed, unless an admin has canceled it in the meantime.
 fn complete(tx: &mut Transaction, stack: &str) -> Result<(), ApiError> {
-    let confirm = false;
     match super::stored(tx.view(), stack).map(|policy| policy.transition()) {
         Some(PolicyTransition::HostAccess) => {
             change::update(tx, &change::allow_request(stack, &[]))
         }
-        Some(PolicyTransition::Removal) => change::remove(tx, stack, confirm),
+        Some(PolicyTransition::Removal) => {
+            change::remove(tx, &RemoveStackPolicyRequest { stack: stack.into(), confirm: false })
+        }
         _ => Ok(()),
     }
 }

@@ -254,7 +254,7 @@ impl SubscriptionDriver {
         let mut view = self.commits.view().clone();
         let mut should_discover = true;
         loop {
-            let (read_errors, finished) = self.step(&view, should_discover);
+            let Some((read_errors, finished)) = self.step(&view, should_discover) else { return };
             if !read_errors.is_empty() {
                 let message =
                     SubscribeLogsMessage { read_errors, ..SubscribeLogsMessage::default() };
@@ -285,21 +285,17 @@ impl SubscriptionDriver {
     }
 
     /// Advances the subscription, first adding newly selected tasks if `should_discover` is set.
-    /// Returns new read errors and whether the subscription is finished.
-    fn step(&self, view: &View, should_discover: bool) -> (Vec<String>, bool) {
+    /// Returns new read errors and whether the subscription is finished, or `None` if it is gone.
+    fn step(&self, view: &View, should_discover: bool) -> Option<(Vec<String>, bool)> {
         let now = Instant::now();
         let mut guard = self.shared.state();
         let State { listeners, subscribers } = &mut *guard;
-        let Some(Subscriber { subscription, .. }) = subscribers.get_mut(&self.subscription_id)
-        else {
-            let is_finished = true;
-            return (Vec::new(), is_finished);
-        };
+        let Subscriber { subscription, .. } = subscribers.get_mut(&self.subscription_id)?;
 
         let mut read_errors =
             if should_discover { subscription.discover_tasks(view, now) } else { Vec::new() };
         read_errors.extend(subscription.advance(listeners, view, now));
-        (read_errors, subscription.is_finished())
+        Some((read_errors, subscription.is_finished()))
     }
 }
 

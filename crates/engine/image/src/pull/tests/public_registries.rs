@@ -282,7 +282,7 @@ async fn nested_index_is_pulled_transferred_and_removed() {
         assert_eq!(confirmed.unwrap().as_deref(), expected);
     }
 
-    source.remove(&registry.name(), true, [].into()).await.unwrap();
+    source.remove(&registry.name(), crate::Force::Yes, [].into()).await.unwrap();
     assert_eq!(count_entries(&dir.path().join("images/blobs/sha256")), 0);
 }
 

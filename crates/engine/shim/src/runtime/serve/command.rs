@@ -44,8 +44,8 @@ pub struct RunningExec {
 }
 
 impl RunningExec {
-    fn new(running: SpawnedExec, reader: OutputReader, has_terminal: bool) -> Option<Self> {
-        let SpawnedExec { pid, status_pipe, streams, is_reaper, sandboxed } = running;
+    fn new(running: SpawnedExec, reader: OutputReader) -> Option<Self> {
+        let SpawnedExec { pid, status_pipe, streams, has_terminal, is_reaper, sandboxed } = running;
         for output in streams.outputs.iter().flatten() {
             set_nonblocking(output).ok()?;
         }
@@ -152,8 +152,7 @@ impl Server {
         match spawn(&target, kind, streams) {
             Ok(running) => {
                 client.state = ClientState::Exec(running.pid);
-                let has_terminal = streams.is_some_and(|streams| streams.terminal.is_some());
-                self.execs.extend(RunningExec::new(running, reader, has_terminal));
+                self.execs.extend(RunningExec::new(running, reader));
             }
             Err(failure) => client.send_error(&failure),
         }
@@ -166,10 +165,9 @@ impl Server {
         }
 
         let dedicated_streams = None;
-        let has_terminal = false;
         let spawned = spawn(&self.exec_target(), ExecKind::Command(command), dedicated_streams)?;
         let pid = spawned.pid;
-        let running = RunningExec::new(spawned, OutputReader::Discard, has_terminal);
+        let running = RunningExec::new(spawned, OutputReader::Discard);
         self.execs.push(running.ok_or_else(|| failure("failed to configure the output pipe"))?);
         Ok(pid)
     }

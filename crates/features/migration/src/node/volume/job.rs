@@ -183,7 +183,10 @@ impl Job {
             // Read first, so that the containers are listed after the writers were asked to stop.
             let is_requested = *self.finalize.borrow();
             let users = Users::find(&self.host, &self.spec).await?;
-            self.check_users(&users, is_final)?;
+            self.check_unused(users.destination.as_deref())?;
+            if is_final {
+                self.check_unused(users.source.as_deref())?;
+            }
 
             if is_requested && !is_final {
                 is_final = users.source.is_none();
@@ -198,8 +201,8 @@ impl Job {
 
     /// Fails if a volume was used or replaced during the final round.
     async fn verify(&self, directories: &Directories) -> Result<(), Failure> {
-        let is_final = true;
-        self.check_users(&Users::find(&self.host, &self.spec).await?, is_final)?;
+        let users = Users::find(&self.host, &self.spec).await?;
+        self.check_unused(users.destination.or(users.source).as_deref())?;
 
         if Directories::prepare(&self.host, &self.spec).await? != *directories {
             let name = self.spec.name();
@@ -210,9 +213,9 @@ impl Job {
         Ok(())
     }
 
-    fn check_users(&self, users: &Users, is_final: bool) -> Result<(), Failure> {
-        let source = users.source.as_ref().filter(|_| is_final);
-        let Some(container) = users.destination.as_ref().or(source) else { return Ok(()) };
+    /// Fails if there is a `container` that uses the volume.
+    fn check_unused(&self, container: Option<&str>) -> Result<(), Failure> {
+        let Some(container) = container else { return Ok(()) };
 
         let name = self.spec.name();
         Err(Failure::Interrupted(format!(
