@@ -41,7 +41,7 @@ pub fn run_readme(cluster: &Cluster) {
 
     let script = format!(
         "swarmctl backup-target create --local offsite {} && \
-         DB_PASSWORD=secret swarmctl stack deploy --dry-run -c {} blog",
+         DB_PASSWORD=a DB_ROOT_PASSWORD=b swarmctl stack deploy --dry-run -c {} blog",
         backups.display(),
         page.file("blog.yaml").display(),
     );

@@ -336,6 +336,26 @@ fn prunes_config_versions_beyond_rollback_history() {
 
 #[test]
 #[ignore = "needs root"]
+fn paused_deployment_suggests_a_rollback_of_the_whole_stack() {
+    let cluster = Cluster::with_busybox(1, 0);
+    let files = StackDir::new();
+    let write_file = |command: &str| {
+        let service = format!("{{image: busybox, command: '{command}', stop_signal: KILL}}");
+        files.write("compose.yaml", &format!("services:\n  web: {service}\n"));
+    };
+
+    write_file("sleep 1000");
+    files.deploy(&cluster, "--quiet").ok();
+
+    write_file("false");
+    let failed = files.deploy(&cluster, "--quiet");
+    assert!(failed.stderr.contains("run 'swarmctl stack rollback shop'"), "{failed:?}");
+
+    cluster.shell("m1", "swarmctl stack rollback --quiet shop").ok();
+}
+
+#[test]
+#[ignore = "needs root"]
 fn unset_variable_warns_and_expands_to_empty() {
     let cluster = Cluster::with_busybox(1, 0);
     let files = StackDir::new();

@@ -206,7 +206,7 @@ fn dump_container(operation: &Operation) -> Result<Option<ContainerState>, JobEr
     users.retain(|user| is_authorized(operation, user));
     match users.into_iter().max_by_key(|user| dump_rank(operation, user)) {
         Some(container) => Ok(Some(container)),
-        None => Err(failure(command::unauthorized("pre-backup", &first))),
+        None => Err(failure(command::unauthorized("'before'", &first))),
     }
 }
 
@@ -256,7 +256,8 @@ async fn dump(operation: &Operation, container: &ContainerState) -> Result<(), J
     };
 
     let task = &container.name;
-    result.map_err(|reason| failure(format!("pre-backup command failed in task {task}: {reason}")))
+    result
+        .map_err(|reason| failure(format!("the 'before' command failed in task {task}: {reason}")))
 }
 
 /// Clones the volume while its containers are paused. Returns `None` if the filesystem has no

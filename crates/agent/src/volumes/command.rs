@@ -70,7 +70,8 @@ pub fn unauthorized(kind: &str, task: &str) -> String {
 pub fn tail(output: &[u8]) -> String {
     let output = output.trim_ascii();
     let tail = String::from_utf8_lossy(&output[output.len().saturating_sub(OUTPUT_TAIL_LEN)..]);
-    swarm_api::sanitize::escape_single_line(&tail).into_owned()
+    let lines: Vec<&str> = tail.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
+    swarm_api::sanitize::escape_single_line(&lines.join("; ")).into_owned()
 }
 
 #[cfg(test)]
@@ -83,7 +84,7 @@ mod tests {
     fn error_includes_end_of_output() {
         let output = format!("{}\nrole does not exist\n", "x".repeat(5000));
         let error = check_exit(2, output.as_bytes()).unwrap_err().to_string();
-        assert!(error.starts_with("exit code 2: ") && error.ends_with("role does not exist"));
+        assert!(error.starts_with("exit code 2: ") && error.ends_with("x; role does not exist"));
         assert!(error.len() < 2 * OUTPUT_TAIL_LEN && !error.contains('\n'), "{error}");
     }
 

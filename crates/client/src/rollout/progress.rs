@@ -11,6 +11,8 @@ pub struct WaitTarget {
     pub service_id: String,
     /// Service name, for use in messages.
     pub name: String,
+    /// The stack whose deployment has changed the service, for use in messages.
+    pub deployed_stack: Option<String>,
     /// Whether the user requested a rollback.
     pub(super) rolling_back: bool,
     /// Whether the tasks must remain running for the monitor period.
@@ -23,6 +25,7 @@ impl WaitTarget {
         WaitTarget {
             service_id: service_id.to_owned(),
             name: name.to_owned(),
+            deployed_stack: None,
             rolling_back: false,
             verify_stability: true,
         }

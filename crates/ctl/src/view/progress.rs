@@ -240,6 +240,10 @@ fn rollback_hint(tracked: &[Rollout], target: &WaitTarget, problems: &[Problem])
         return String::new();
     }
 
-    let name = &target.name;
-    format!("\n    to restore the previous revision, run 'swarmctl service rollback {name}'")
+    // `service rollback` would leave the other services of a stack on the new revision.
+    let command = match &target.deployed_stack {
+        Some(stack) => format!("stack rollback {stack}"),
+        None => format!("service rollback {}", target.name),
+    };
+    format!("\n    to restore the previous revision, run 'swarmctl {command}'")
 }

@@ -34,6 +34,11 @@ pub struct ChangeFlags {
 impl ChangeFlags {
     /// Submits the change and waits for the services to converge.
     pub async fn run(self, client: &Client, change: StackChange) -> Result<()> {
+        let deployed_stack = match &change {
+            StackChange::Deploy(request) => request.spec.as_ref().map(|spec| spec.name.clone()),
+            StackChange::Rollback(_) => None,
+        };
+
         let (text, result) = submit(client, change, self.dry_run).await?;
         output::multiline(&text)?;
         print_warnings(&result.warnings);
@@ -42,7 +47,10 @@ impl ChangeFlags {
             return Ok(());
         }
 
-        let targets = result.services.iter().map(wait_target).collect();
+        let mut targets: Vec<WaitTarget> = result.services.iter().map(wait_target).collect();
+        for target in &mut targets {
+            target.deployed_stack.clone_from(&deployed_stack);
+        }
         let options = self.timeout.to_wait_options(self.quiet).confirm_by_name();
         progress::wait(client, targets, options).await?;
 
