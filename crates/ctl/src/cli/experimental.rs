@@ -46,12 +46,8 @@ const COMMANDS: &[&str] = &[
     "trust",
     "ui",
     "user",
-    "volume abandon",
     "volume backup",
-    "volume cancel",
-    "volume copy",
     "volume failover",
-    "volume move",
     "volume restore",
     "volume verify",
 ];
