@@ -6,7 +6,7 @@ use crate::containers::Containers;
 use crate::error::{ContainersError, Result};
 use crate::host_config::{ContainerSettings, NetworkMode};
 
-/// What a removal does if the container is running, paused or restarting.
+/// The effect of a removal on a container that is running, paused or restarting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IfRunning {
     Fail,
