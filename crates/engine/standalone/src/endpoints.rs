@@ -95,7 +95,11 @@ impl Containers {
     /// Validates that the static IPv6 address is in the network's subnet and is not in use.
     fn validate_static_ipv6(&self, id: &str, network: &Network, endpoint: &Endpoint) -> Result<()> {
         let Some(address) = endpoint.static_ipv6 else { return Ok(()) };
-        if !network.subnet6.is_some_and(|subnet| subnet.contains(&address)) {
+
+        // If IPv6 is off, Docker 28 accepts an address of the requested subnet, and does not use it.
+        let requested = network.request.subnets.keys().filter_map(|text| text.parse().ok());
+        let mut subnets = network.subnet6.into_iter().chain(requested);
+        if !subnets.any(|subnet| subnet.contains(&address)) {
             let message =
                 format!("address {address} is not in an IPv6 subnet of network {}", network.name);
             return Err(ContainersError::Invalid(message));
@@ -198,6 +202,7 @@ impl Containers {
         };
         let network = self.endpoint_network(endpoint);
         let lan = network.as_ref().and_then(|network| network.lan_network(address));
+        let has_ipv6 = network.as_ref().is_some_and(|network| network.subnet6.is_some());
 
         let mut interface = endpoint.interface.clone();
         if interface.name == InterfaceName::Default
@@ -206,7 +211,7 @@ impl Containers {
             interface.name = InterfaceName::Prefix(prefix);
         }
 
-        let static_ipv6 = endpoint.static_ipv6.map(IpAddr::V6);
+        let static_ipv6 = endpoint.static_ipv6.filter(|_| has_ipv6).map(IpAddr::V6);
         let extra = endpoint.link_local.iter().copied().chain(static_ipv6).collect();
         Some(Attachment {
             network_id,

@@ -71,6 +71,9 @@ pub struct NetworkRequest {
     /// The requested subnets, each with its requested gateway or an empty string.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub subnets: BTreeMap<String, String>,
+    /// The requested range of the IPv6 subnet, or an empty string.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub range6: String,
     /// Options for the IPAM driver. Docker's default driver does not interpret them either.
     pub ipam_options: BTreeMap<String, String>,
     /// Name of the configuration that the network was created from, or empty.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ipnet::IpNet;
+use ipnet::{IpNet, Ipv6Net};
 use swarm_api::object::Stored;
 use swarm_api::time::from_nanos;
 use swarm_api::{Annotations, IpamConfig, Meta, Network, NetworkSpec};
@@ -133,6 +133,10 @@ pub fn to_spec(options: &NetworkOptions, driver: &str) -> NetworkSpec {
             Some(index) => ipam[index] = IpamConfig { subnet, gateway, ..ipam[index].clone() },
             None => ipam.push(IpamConfig { subnet, gateway, ..IpamConfig::default() }),
         }
+    }
+
+    if let Some(ipv6) = ipam.iter_mut().find(|config| config.subnet.parse::<Ipv6Net>().is_ok()) {
+        ipv6.ip_range = request.range6;
     }
 
     NetworkSpec {

@@ -6,6 +6,7 @@ use std::str::FromStr;
 
 use axum::http::StatusCode;
 use ipnet::{Ipv4Net, Ipv6Net};
+use swarm_api::subnet::MAX_IPV6_PREFIX_LEN;
 use swarm_api::{Annotations, IpamConfig, NetworkSpec};
 use swarm_docker_types::network::{Ipam, NetworkCreate};
 use swarm_sandbox::network::{ExtraSubnet, NetworkOptions as LocalConfig, NetworkRequest};
@@ -156,16 +157,13 @@ fn local_config(spec: NetworkSpec) -> Result<LocalConfig> {
         }
 
         if let Ok(subnet) = config.subnet.parse::<Ipv6Net>() {
+            local.request.range6.clone_from(&config.ip_range);
+
             // As in Docker, an IPv6 subnet is unused unless IPv6 is enabled.
             if !local.has_ipv6 {
                 continue;
             }
-            if !config.ip_range.is_empty() || !config.reserved.is_empty() {
-                return Err(Error::invalid(format!(
-                    "subnet {subnet} cannot have an ip-range or auxiliary addresses, because IPv6 \
-                     addresses are derived from IPv4 addresses: set them on the IPv4 subnet"
-                )));
-            }
+            validate_ipv6_ranges(subnet, &config)?;
             if local.subnet6.replace(subnet).is_some() {
                 return Err(Error::unsupported("a second IPv6 subnet"));
             }
@@ -188,6 +186,29 @@ fn local_config(spec: NetworkSpec) -> Result<LocalConfig> {
     }
 
     Ok(local)
+}
+
+/// Rejects the settings that would not apply. A container's IPv6 address is derived from its IPv4
+/// address, so it is always in the first /96 of `subnet`.
+fn validate_ipv6_ranges(subnet: Ipv6Net, config: &IpamConfig) -> Result<()> {
+    if !config.reserved.is_empty() {
+        return Err(Error::invalid(format!(
+            "subnet {subnet} cannot have auxiliary addresses, because IPv6 addresses are derived \
+             from IPv4 addresses: set them on the IPv4 subnet"
+        )));
+    }
+
+    let derived = Ipv6Net::new_assert(subnet.network(), MAX_IPV6_PREFIX_LEN);
+    match parse_address::<Ipv6Net>(&config.ip_range, "ip range")? {
+        Some(range) if !subnet.contains(&range) => {
+            Err(Error::invalid(format!("no matching subnet for range {range}")))
+        }
+        Some(range) if !range.contains(&derived) => Err(Error::invalid(format!(
+            "ip-range {range} does not contain {derived}, where containers get their IPv6 \
+             addresses: widen or remove the range"
+        ))),
+        _ => Ok(()),
+    }
 }
 
 fn extra_subnet(config: &IpamConfig) -> Result<ExtraSubnet> {
@@ -285,7 +306,8 @@ mod tests {
 
     #[test]
     fn local_network_reads_back_its_subnets() {
-        let config = json!([{"Subnet": "192.0.2.0/24"}, {"Subnet": "fd00:0557::/64"}]);
+        let ipv6 = json!({"Subnet": "fd00:0557::/64", "IPRange": "fd00:557::0/96"});
+        let config = json!([{"Subnet": "192.0.2.0/24"}, ipv6]);
         for has_ipv6 in [false, true] {
             let body = json!({"EnableIPv6": has_ipv6, "IPAM": {"Config": config}});
             let parsed = super::parse(serde_json::from_value(body).unwrap(), None).unwrap();
@@ -295,6 +317,7 @@ mod tests {
             let spec = crate::routes::networks::local::to_spec(&local, "bridge");
             let read: Vec<_> = spec.ipam.iter().map(|c| (&*c.subnet, &*c.gateway)).collect();
             assert_eq!(read, [("192.0.2.0/24", ""), ("fd00:0557::/64", "")]);
+            assert_eq!(spec.ipam[1].ip_range, "fd00:557::0/96");
             assert_eq!(spec.ipv6, has_ipv6);
         }
     }
@@ -343,7 +366,7 @@ mod tests {
             (r#"{"Name":"net","Driver":"overlay","Scope":"local"}"#, 403),
             (r#"{"Name":"net","Driver":"host"}"#, 403),
             (
-                r#"{"EnableIPv6":true,"IPAM":{"Config":[{"Subnet":"fd00::/64","IPRange":"fd00::/80"}]}}"#,
+                r#"{"EnableIPv6":true,"IPAM":{"Config":[{"Subnet":"fd00::/64","IPRange":"fd00::/112"}]}}"#,
                 400,
             ),
             (r#"{"Name":"net","Driver":"weave"}"#, 404),
