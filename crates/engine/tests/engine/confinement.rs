@@ -81,10 +81,11 @@ async fn exceeding_memory_limit_triggers_oom_kill() {
 #[ignore = "needs root"]
 async fn enforces_pid_and_cpu_limits() {
     let node = node().await;
+    // The threads of `runc init` count against the limit, and there can be more than five.
     let resources =
-        Resources { pids: Some(5), nano_cpus: Some(500_000_000), ..Resources::default() };
+        Resources { pids: Some(32), nano_cpus: Some(500_000_000), ..Resources::default() };
     let script = "cat /sys/fs/cgroup/cpu/cpu.cfs_quota_us /sys/fs/cgroup/cpu.max 2>/dev/null; \
-                for i in 1 2 3 4 5 6 7 8; do sleep 5 & done; echo done";
+                for i in $(seq 40); do sleep 600 & done; echo done";
     let spec = ContainerSpec { resources, ..sh(script) };
     let (status, output) = node.run_to_exit(spec).await;
     assert!(output.starts_with("50000"), "{output}");
