@@ -22,7 +22,6 @@ services:
     healthcheck:
       test: ["CMD", "wget", "-q", "-O", "/dev/null", "http://127.0.0.1/nginx-health"]
       interval: 2s
-      timeout: 2s
       retries: 5
       start_period: 10s
     deploy:
@@ -47,7 +46,6 @@ services:
     healthcheck:
       test: ["CMD", "/usr/bin/demo-web", "check"]
       interval: 2s
-      timeout: 3s
       retries: 5
       start_period: 10s
     stop_grace_period: 10s
@@ -74,7 +72,6 @@ services:
     healthcheck:
       test: ["CMD", "redis-cli", "ping"]
       interval: 2s
-      timeout: 3s
       retries: 5
       start_period: 10s
     deploy:
