@@ -191,6 +191,28 @@ fn force_removed_node_is_rejected_and_stops_tasks() {
 
 #[test]
 #[ignore = "needs root"]
+fn manager_that_was_removed_while_down_leaves_like_a_worker() {
+    let cluster = Cluster::new(3, 0);
+    cluster.lab().kill("m3").expect("failed to kill daemon");
+    cluster.ctl("m1", &["node", "demote", "m3"]).ok();
+    eventually("m3 is removed", || match cluster.ctl("m1", &["node", "rm", "--force", "m3"]) {
+        outcome if outcome.code == Some(0) => Ok(()),
+        outcome => Err(outcome.stderr),
+    });
+
+    cluster.lab().start("m3").expect("failed to start daemon");
+    eventually("m3 knows of its removal", || {
+        let info = cluster.ctl("m3", &["info"]).stdout;
+        if info.contains("was removed from the swarm") { Ok(()) } else { Err(info) }
+    });
+
+    let outcome = cluster.ctl("m3", &["cluster", "leave"]);
+    assert_eq!(outcome.stderr.trim(), "");
+    assert_eq!(outcome.ok(), "Node left the swarm.");
+}
+
+#[test]
+#[ignore = "needs root"]
 fn only_managers_need_force_to_leave() {
     let cluster = Cluster::with_busybox(3, 1);
     cluster.create_service("m1", &["--name", "s", "--mode", "global", "busybox", "sleep", "1000"]);

@@ -50,11 +50,16 @@ impl Membership {
             return Err(Status::failed_precondition("this node is not part of a swarm"));
         };
 
-        // A clone has the ID of another machine, which must remain a voter.
-        let is_clone = member.session().borrow().is_clone;
+        // A clone has the ID of another machine, which must remain a voter. A manager that was
+        // removed while it was down is no longer a voter, although its own state says so.
+        let is_outsider = {
+            let session = member.session();
+            let session = session.borrow();
+            session.is_clone || session.removal_reason.is_some()
+        };
 
         let mut warning = String::new();
-        if !is_clone && let Some((manager, impact)) = manager_after_role_change(member).await {
+        if !is_outsider && let Some((manager, impact)) = manager_after_role_change(member).await {
             let removal = impact.removal;
             if !force {
                 return Err(Status::failed_precondition(leave_error(&impact)));
