@@ -4,7 +4,7 @@
 use std::fs;
 use std::process::Command;
 
-use support::{Outcome, SshHosts, binary, eventually, workspace};
+use support::{Outcome, SshHosts, binary, busybox, eventually, workspace};
 
 /// Lists everything that an installation can leave on a host.
 const SNAPSHOT: &str = "find /usr/local /etc/systemd/system /etc/sudoers.d /var/log/swarm* \
@@ -89,11 +89,36 @@ fn hosts_are_added_and_removed_over_ssh() {
     rerun_adds_hosts_once(&hosts);
 
     hosts.run_on_host("m2", "swarmctl network create --driver bridge private").ok();
-    hosts.ctl("node rm --uninstall m2 root@m3").ok();
+    leave_copy_of_removed_volume(&hosts, "m3");
+    let removal = hosts.ctl("node rm --uninstall m2 root@m3");
+    assert!(removal.stderr.contains("root@m3: /var/lib/swarmd contains volumes"), "{removal:?}");
+    removal.ok();
     assert_eq!(list_nodes(&hosts), "m1:Ready:Active:Leader");
     assert_unchanged(&hosts, "m2", &initial);
+
+    let delete_copy = "find /var/lib/swarmd -name precious | grep . && rm -r /var/lib/swarmd";
+    hosts.run_on_host("m3", delete_copy).ok();
     assert_unchanged(&hosts, "m3", &initial);
     user_data_joins_with_single_use_token(&hosts);
+}
+
+/// Writes the file `precious` to a volume on `host`, and removes the volume. The node keeps a copy,
+/// which `volume ls` does not show.
+fn leave_copy_of_removed_volume(hosts: &SshHosts, host: &str) {
+    hosts.run_on_host(host, &format!("swarmctl image load -i {}", busybox().display())).ok();
+    let flags = format!("--constraint node.hostname=={host} --mount src=data,dst=/data");
+    hosts.ctl(&format!("service create --name writer {flags} busybox sleep 1000")).ok();
+    hosts.ctl("exec writer touch /data/precious").ok();
+
+    hosts.ctl("service rm writer").ok();
+    eventually("the volume is removed", || match hosts.ctl("volume rm data") {
+        outcome if outcome.code == Some(0) => Ok(()),
+        outcome => Err(outcome.stderr),
+    });
+    eventually("the node has retired its copy", || {
+        let names = hosts.run_on_host(host, "swarmctl volume ls --local --quiet").ok();
+        if names.is_empty() { Ok(()) } else { Err(names) }
+    });
 }
 
 fn init_installs_local_binaries_with_sudo(hosts: &SshHosts) {
@@ -105,6 +130,7 @@ fn init_installs_local_binaries_with_sudo(hosts: &SshHosts) {
     let flags = "--sudo-password-file password --grant-access --autolock secured@m1";
     let output = init(flags).ok();
     assert!(output.contains("m1 is now a manager"), "{output}");
+    assert!(output.contains("swarmctl node add USER@HOST..."), "{output}");
     assert_eq!(hosts.ctl("context show").ok(), "m1");
 
     let key = hosts.ctl("cluster unlock-key -q").ok();
@@ -116,6 +142,9 @@ fn init_installs_local_binaries_with_sudo(hosts: &SshHosts) {
     let repeated = init(flags);
     assert!(repeated.stderr.contains("the cluster options were not applied"), "{repeated:?}");
     assert!(repeated.ok().contains("m1 is already a manager"));
+
+    let output = init(&format!("--package release {flags}")).ok();
+    assert!(output.contains("swarmctl node add --package release USER@HOST..."), "{output}");
 }
 
 fn failed_hosts_are_left_unchanged(hosts: &SshHosts, initial: &str) {

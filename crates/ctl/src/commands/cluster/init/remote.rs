@@ -88,7 +88,7 @@ pub async fn run(flags: &InitFlags, destination: &Destination) -> Result<()> {
         Ok(()) | Err(ConfigError::AlreadyExists(_)) => store.set_current(&prepared.context.name)?,
         Err(error) => return Err(error.into()),
     }
-    print_summary(&prepared)?;
+    print_summary(&prepared, &flags.remote.package)?;
     if prepared.facts.membership.is_some() && flags.spec.has_changes() {
         output::warning(
             "the cluster options were not applied: set them with 'swarmctl cluster update'",
@@ -181,7 +181,7 @@ fn ports(flags: &InitFlags) -> Result<Ports> {
     Ok(Ports { management: listen_port, data_path: data_path::resolve_port(flags.data_path_port)? })
 }
 
-fn print_summary(prepared: &Prepared) -> Result<()> {
+fn print_summary(prepared: &Prepared, package: &PackageFlags) -> Result<()> {
     let hostname = &prepared.facts.hostname;
     output::line(match prepared.facts.membership {
         Some(_) => format!("{hostname} is already a manager; its cluster was not changed."),
@@ -190,6 +190,18 @@ fn print_summary(prepared: &Prepared) -> Result<()> {
 
     output::line(format_args!("Current context is now \"{}\".\n", prepared.context.name))?;
     output::line("To add nodes to this swarm, run the following command:\n")?;
-    output::line("    swarmctl node add USER@HOST...")?;
+    output::line(format_args!("    {}", node_add_command(package)?))?;
     Ok(())
+}
+
+/// Returns the command that installs the same package on more hosts.
+fn node_add_command(package: &PackageFlags) -> Result<String> {
+    let mut command = "swarmctl node add".to_owned();
+    if let Some(path) = &package.package {
+        command += &format!(" --package {}", shlex::try_quote(&path.to_string_lossy())?);
+    }
+    if package.allow_unsigned {
+        command += " --allow-unsigned";
+    }
+    Ok(command + " USER@HOST...")
 }
