@@ -5,8 +5,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 
-/// Deadline of a command or a condition. Unoptimized binaries are very slow under emulation.
-pub const TIMEOUT: Duration = Duration::from_secs(10 * 60);
+/// Deadline of a command or a condition. The longest is `cluster upgrade`, which can take ten
+/// minutes under emulation.
+pub const TIMEOUT: Duration = Duration::from_secs(30 * 60);
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Results of the checks so far.
