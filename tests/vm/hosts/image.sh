@@ -4,27 +4,52 @@
 #
 #   tests/vm/hosts/image.sh KERNEL MIRROR RELEASE OUT
 #
-# KERNEL is an unpacked kernel package. The directory OUT receives `disk`, `vmlinuz` and `key`, the
-# SSH key of root and of the sudo user `admin`.
+# KERNEL is an unpacked kernel package. The directory OUT receives `disk`, `vmlinuz`, `initramfs`
+# and `key`, the SSH key of root and of the sudo user `admin`.
 set -eu
 [ $# -eq 4 ] || { echo "usage: image.sh KERNEL MIRROR RELEASE OUT" >&2; exit 2; }
 kernel=$1 mirror=$2 release=$3 out=$4
 root=$out/root
 umask 022
 
-packages=systemd-sysv,udev,dbus,kmod,sudo,openssh-server,iproute2,procps,busybox,libseccomp2
+packages=systemd-sysv,udev,dbus,kmod,sudo,openssh-server,iproute2,procps,busybox-static,libseccomp2
 packages=$packages,apparmor,ufw,nftables,ethtool,nfs-kernel-server
 # The mount namespace keeps the mounts of an interrupted build out of this machine's mount table.
 unshare --mount mmdebstrap --mode=root --variant=apt --include="$packages" \
     --dpkgopt='path-exclude=/usr/share/doc/*' --dpkgopt='path-exclude=/usr/share/locale/*' \
     "$release" "$root" "$mirror"
 
-# The kernel has built-in NVMe and ext4 drivers, so it boots without an initramfs.
 version=$(ls "$kernel/lib/modules")
 cp "$kernel/boot/vmlinuz-$version" "$out/vmlinuz"
 mkdir -p "$root/usr/lib/modules"
 cp -r "$kernel/lib/modules/$version" "$root/usr/lib/modules/"
 chroot "$root" depmod "$version"
+
+# The initramfs only loads the driver of the virtio disk. The kernel has a built-in driver for NVMe,
+# but QEMU 7.2's NVMe disk sometimes hangs while ext4 replays its journal after a power failure.
+boot=$out/boot
+mkdir -p "$boot/dev" "$boot/modules" "$boot/disk"
+cp "$root/bin/busybox" "$boot/"
+chroot "$root" modprobe --set-version "$version" --show-depends --all virtio_pci virtio_blk |
+    awk '$1 == "insmod" && !seen[$2]++ { print $2 }' >"$out/modules"
+while read -r module; do
+    name=$(basename "$module" .xz)
+    xz --decompress --stdout --force "$root$module" >"$boot/modules/$name"
+    echo "$name" >>"$boot/modules/order"
+done <"$out/modules"
+
+cat >"$boot/init" <<'INIT'
+#!/busybox sh
+set -e
+/busybox mount -t devtmpfs dev /dev
+while read -r name; do /busybox insmod "/modules/$name"; done </modules/order
+/busybox mount -t ext4 /dev/vda /disk
+/busybox mount --move /dev /disk/dev
+exec /busybox switch_root /disk /sbin/init
+INIT
+chmod +x "$boot/init"
+(cd "$boot" && find . | ./busybox cpio -o -H newc) >"$out/initramfs"
+rm -r "$boot" "$out/modules"
 
 ssh-keygen -q -t ed25519 -N '' -C test -f "$out/key"
 chroot "$root" useradd --create-home --shell /bin/bash admin

@@ -29,6 +29,11 @@ impl Image {
         self.0.join("vmlinuz")
     }
 
+    /// Returns the initramfs, which mounts the disk.
+    pub fn initramfs(&self) -> PathBuf {
+        self.0.join("initramfs")
+    }
+
     /// Returns the path of the private SSH key that the image accepts.
     pub fn key(&self) -> PathBuf {
         self.0.join("key")

@@ -19,7 +19,7 @@ use crate::vm::machine::{EMULATOR, is_kvm_usable};
 ///
 /// Without `tsc=reliable`, a machine with two emulated CPUs falls back to the HPET. Each reading of
 /// the clock is then a system call and an access to an emulated device.
-const KERNEL_PARAMETERS: &str = "root=/dev/nvme0n1 rw console=ttyS0 quiet panic=-1 net.ifnames=0 \
+const KERNEL_PARAMETERS: &str = "console=ttyS0 quiet panic=-1 net.ifnames=0 \
     mitigations=off cryptomgr.notests no_timer_check tsc=reliable \
     systemd.default_timeout_start_sec=600";
 
@@ -27,6 +27,7 @@ const KERNEL_PARAMETERS: &str = "root=/dev/nvme0n1 rw console=ttyS0 quiet panic=
 pub struct Server {
     network: Arc<Network>,
     kernel: PathBuf,
+    initramfs: PathBuf,
     cpus: u8,
     emulator: Mutex<Option<Background>>,
     /// 1 or 2, which determines the name and the addresses.
@@ -41,6 +42,7 @@ impl Server {
         let server = Self {
             network: Arc::clone(network),
             kernel: image.kernel(),
+            initramfs: image.initramfs(),
             cpus: 1,
             emulator: Mutex::default(),
             number,
@@ -72,14 +74,14 @@ impl Server {
         command.args(["-smp", &self.cpus.to_string()]);
         command.args(["-m", "2048", "-nodefaults", "-display", "none"]);
         command.args(["-no-reboot", "-serial", "stdio", "-device", "virtio-rng-pci"]);
-        command.arg("-kernel").arg(&self.kernel);
+        command.arg("-kernel").arg(&self.kernel).arg("-initrd").arg(&self.initramfs);
         command.arg("-append").arg(format!("{KERNEL_PARAMETERS} systemd.hostname={name}"));
 
         // This machine's page cache survives the emulator, so it can serve as the disk without
         // being flushed.
         let disk = format!("file={},format=raw,cache=unsafe", self.file("disk").display());
         command.args(["-drive", &format!("{disk},if=none,id=disk")]);
-        command.args(["-device", "nvme,drive=disk,serial=1"]);
+        command.args(["-device", "virtio-blk-pci,drive=disk"]);
 
         command.args(["-netdev", &format!("tap,id=lan,ifname={name},script=no,downscript=no")]);
         let mac = format!("52:54:00:00:00:0{number}");
