@@ -25,7 +25,7 @@ pub const GATE_SUITES: &[&str] = &[
     "migration-short",
     "cgroup-v2",
     "hosts",
-    "hosts-upgrade",
+    "hosts-upgrade-short",
     "soak-short",
 ];
 

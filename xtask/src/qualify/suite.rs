@@ -14,6 +14,7 @@ use crate::compiler::Compiler;
 use crate::libtest::TestBinary;
 use crate::release::{Profile, clients};
 use crate::vm::hosts::e2e;
+use crate::vm::hosts::upgrade::Upgrades;
 use crate::{
     bench, chaos, crash, docker_py, fuzz, package, process, setup, sim, soak, test, vm, workspace,
 };
@@ -37,6 +38,7 @@ pub const SUITES: &[Suite] = &[
     Suite { name: "crash-short", uses_seed: true, run: run_crash_short },
     Suite { name: "standby-short", uses_seed: false, run: run_standby_short },
     Suite { name: "migration-short", uses_seed: false, run: run_migration_short },
+    Suite { name: "hosts-upgrade-short", uses_seed: false, run: run_hosts_upgrade_short },
     Suite { name: "soak-short", uses_seed: true, run: run_soak_short },
     Suite { name: "online", uses_seed: false, run: run_online },
     Suite { name: "online-stand-ins", uses_seed: false, run: run_online_stand_ins },
@@ -113,6 +115,11 @@ fn run_migration_short(release: &Release, _: u64) -> Result<()> {
     let tools = ["docker", "docker-engine", "docker-registry", "iptables", "postgresql", "traefik"];
     run_tests(release, "migration::round_trip::from_the_containerd_image_store", &tools)?;
     run_tests(release, "migration::crashes::of_the_leader_lose_no_row", &tools)
+}
+
+fn run_hosts_upgrade_short(release: &Release, _: u64) -> Result<()> {
+    let bin_dir = &release.package()?.bin_dir;
+    vm::hosts::upgrade::run_on(bin_dir, bin_dir, Upgrades::PatchOnly, false)
 }
 
 fn run_soak_short(release: &Release, seed: u64) -> Result<()> {
@@ -289,7 +296,7 @@ fn run_hosts(release: &Release, _: u64) -> Result<()> {
 
 fn run_hosts_upgrade(release: &Release, _: u64) -> Result<()> {
     let bin_dir = &release.package()?.bin_dir;
-    vm::hosts::upgrade::run_on(bin_dir, bin_dir, false)
+    vm::hosts::upgrade::run_on(bin_dir, bin_dir, Upgrades::All, false)
 }
 
 fn run_e2e(release: &Release, _: u64) -> Result<()> {

@@ -33,6 +33,15 @@ const INSTALLER_IS_GONE: &str = "test ! -e /etc/systemd/system/swarmd-installer.
 const PROXY_IS_CURRENT: &str =
     r#"test "/proc/$(pgrep -x swarmd-proxy)/exe" -ef /usr/bin/swarmd-proxy"#;
 
+/// The upgrades that a run performs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Upgrades {
+    /// To a patch release, and back.
+    PatchOnly,
+    /// Also to a release that crashes, and to a minor release, once with a power failure.
+    All,
+}
+
 /// Runs the suite on the binaries that `args` select.
 pub fn run(args: &[String]) -> Result<()> {
     let mut args = args.to_vec();
@@ -40,7 +49,7 @@ pub fn run(args: &[String]) -> Result<()> {
     let options = super::parse_flags(&args)?;
 
     let bin_dir = super::build_binaries(&options)?;
-    run_on(&bin_dir, new_bin_dir.as_ref().unwrap_or(&bin_dir), options.pause)
+    run_on(&bin_dir, new_bin_dir.as_ref().unwrap_or(&bin_dir), Upgrades::All, options.pause)
 }
 
 /// Removes `--new-bin-dir DIR`, which the other suites do not accept, and returns its value.
@@ -55,13 +64,18 @@ fn take_new_bin_dir(args: &mut Vec<String>) -> Result<Option<PathBuf>> {
 
 /// Upgrades from the binaries in `bin_dir` to those in `new_bin_dir`. Both must be built with the
 /// version of this checkout. The logs of the machines remain in `target/vm/upgrade` until the next run.
-pub fn run_on(bin_dir: &Path, new_bin_dir: &Path, pause: bool) -> Result<()> {
+pub fn run_on(bin_dir: &Path, new_bin_dir: &Path, upgrades: Upgrades, pause: bool) -> Result<()> {
     super::with_cluster(SUITE, bin_dir, pause, |cluster, report| {
-        run_checks(cluster, new_bin_dir, report)
+        run_checks(cluster, new_bin_dir, upgrades, report)
     })
 }
 
-fn run_checks(cluster: &Cluster, new_bin_dir: &Path, report: &Report) -> Result<()> {
+fn run_checks(
+    cluster: &Cluster,
+    new_bin_dir: &Path,
+    upgrades: Upgrades,
+    report: &Report,
+) -> Result<()> {
     let site =
         report.require("the releases are published", || Site::publish(cluster, new_bin_dir))?;
     report.require("the machines boot", || cluster.boot())?;
@@ -74,9 +88,21 @@ fn run_checks(cluster: &Cluster, new_bin_dir: &Path, report: &Report) -> Result<
     let notes = report.require("the tutorial's stack deploys", || Notes::deploy(cluster))?;
 
     let suite = Suite { cluster, report, site: &site, notes: &notes };
-    let Site { old_version, patch_version, new_version, .. } = &site;
+    let Site { old_version, patch_version, .. } = &site;
     suite.step("patch", patch_version, || process::run(&mut suite.upgrade_to(patch_version)))?;
     suite.step("patch rollback", old_version, || suite.swarmctl("cluster upgrade rollback"))?;
+
+    if upgrades == Upgrades::All {
+        check_minor_upgrades(&suite)?;
+    }
+
+    report.check("no acknowledged note is lost", || notes.verify());
+    Ok(())
+}
+
+fn check_minor_upgrades(suite: &Suite<'_>) -> Result<()> {
+    let Suite { cluster, report, site, notes } = suite;
+    let Site { old_version, new_version, .. } = site;
 
     suite.step("crashing release", old_version, || suite.attempt_crashing_release())?;
     suite.step("upgrade", new_version, || process::run(&mut suite.upgrade_to(new_version)))?;
@@ -92,7 +118,6 @@ fn run_checks(cluster: &Cluster, new_bin_dir: &Path, report: &Report) -> Result<
     report.check("a finalized upgrade cannot be rolled back", || {
         expect_failure(&mut cluster.swarmctl("cluster upgrade rollback"), "finalized")
     });
-    report.check("no acknowledged note is lost", || notes.verify());
     Ok(())
 }
 
