@@ -95,6 +95,10 @@ mod tests {
     /// Returns a cluster of the version `OLD` with an upgraded manager and the given worker.
     async fn cluster_with_worker(version: &str, state: NodeState) -> Store {
         let store = test_context().await.store.clone();
+        let mut cluster = stored_cluster(&store.view()).unwrap().clone();
+        cluster.cluster_version = OLD.to_string();
+        store.transact(UnixTime::EPOCH, |tx| tx.update(cluster.clone())).await.unwrap();
+
         for (name, version, state) in
             [("m1", "0.2.0", NodeState::NodeReady), ("w1", version, state)]
         {

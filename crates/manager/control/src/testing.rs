@@ -9,6 +9,7 @@ use std::time::{Duration, SystemTime};
 use swarm_access::error::ApiError;
 use swarm_access::managers::Managers;
 use swarm_api::time::UnixTime;
+use swarm_api::version::MinorVersion;
 use swarm_controller::clock::Clock;
 use swarm_raft_store::{Store, StoreError};
 use swarm_rpc::prelude::*;
@@ -17,8 +18,8 @@ use tonic::Request;
 
 use crate::{ControlContext, network, policy, secret, service};
 
-/// Returns a context for a swarm with a cluster object and an ingress network. It accepts the
-/// settings of all features, but has none of their write checks.
+/// Returns a context for a swarm with a cluster object and an ingress network. Its feature gates
+/// are open, and it accepts the settings of all features, but has none of their write checks.
 pub async fn test_context() -> ControlContext {
     let store = Store::standalone();
     let named = |name: &str| Some(Annotations { name: name.into(), ..Annotations::default() });
@@ -27,6 +28,7 @@ pub async fn test_context() -> ControlContext {
         id: "c1".into(),
         spec: Some(ClusterSpec { annotations: named("default"), ..ClusterSpec::default() }),
         root_ca: Some(RootCa { key_pem: "hidden".into(), ..RootCa::default() }),
+        cluster_version: MinorVersion::of_binary().to_string(),
         ..Cluster::default()
     };
 

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use swarm_api::service_spec::Mode;
 use swarm_api::{
-    Annotations, Node, NodeDescription, NodeRole, NodeSpec, NodeStatus, Service, Task, TaskState,
-    Volume,
+    Annotations, EngineDescription, Node, NodeDescription, NodeRole, NodeSpec, NodeStatus, Service,
+    Task, TaskState, Volume,
 };
 use swarm_controller::Statuses;
 use swarm_raft_store::{StoreError, View};
@@ -128,7 +128,10 @@ pub fn worker_node(id: &str) -> Node {
         desired_role: NodeRole::Worker.into(),
         ..NodeSpec::default()
     };
-    let description = NodeDescription { hostname: id.to_owned(), ..NodeDescription::default() };
+    let version = swarm_api::version::binary().to_owned();
+    let engine = Some(EngineDescription { version, ..EngineDescription::default() });
+    let description =
+        NodeDescription { hostname: id.to_owned(), engine, ..NodeDescription::default() };
     Node {
         id: id.to_owned(),
         spec: Some(spec),

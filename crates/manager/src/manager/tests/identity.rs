@@ -17,7 +17,9 @@ async fn join_worker(remote: &TestManager) -> Credentials {
     let root = fetch_root(&addr, &token).await.unwrap();
     let channel = anonymous_channel(&addr, &root).await.unwrap();
     let (key, csr_der) = new_csr().unwrap();
-    let request = IssueCertificateRequest { csr_der, token: token_text, ..Default::default() };
+    let version = swarm_api::version::binary().into();
+    let request =
+        IssueCertificateRequest { csr_der, token: token_text, version, ..Default::default() };
     let response =
         NodeCaClient::new(channel).issue_certificate(request).await.unwrap().into_inner();
     let identity = Identity::new(response.certificate_pem, key, response.root_ca_pem).unwrap();

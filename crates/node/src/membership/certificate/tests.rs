@@ -96,8 +96,13 @@ impl Cluster {
         let token: JoinToken = tokens.worker.parse().unwrap();
         let root = swarm_ca::fetch_root(&self.addr, &token).await.unwrap();
         let channel = swarm_ca::anonymous_channel(&self.addr, &root).await.unwrap();
-        let request =
-            IssueCertificateRequest { csr_der, token: tokens.worker, ..Default::default() };
+        let version = swarm_api::version::binary().into();
+        let request = IssueCertificateRequest {
+            csr_der,
+            token: tokens.worker,
+            version,
+            ..Default::default()
+        };
         let response = NodeCaClient::new(channel).issue_certificate(request).await.unwrap();
         let node_id = response.into_inner().node_id;
         self.renewer(identity(&self.root, &node_id, NodeRole::Worker, DAY * 100))
