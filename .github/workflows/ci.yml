@@ -18,7 +18,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     container:
-      image: rust:1.95.0-bookworm
+      image: rust:1.100.1-bookworm
       # The tests create namespaces and cgroups, and overlay mounts cannot be stacked on the container's.
       options: --privileged --init --volume /tmp --volume /var/tmp
     env:

@@ -16,7 +16,7 @@ jobs:
   list:
     runs-on: ubuntu-24.04
     timeout-minutes: 15
-    container: rust:1.95.0-bookworm
+    container: rust:1.100.1-bookworm
     env:
       GIT_CONFIG_PARAMETERS: "'safe.directory=*'"
       # Empty unless the event is a push.
@@ -41,7 +41,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 360
     container:
-      image: rust:1.95.0-bookworm
+      image: rust:1.100.1-bookworm
       options: --privileged --init --volume /tmp --volume /var/tmp
     env:
       # The checkout belongs to the runner's user, but the job runs as root.

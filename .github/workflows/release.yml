@@ -16,7 +16,7 @@ jobs:
         arch: [x86_64, aarch64]
     runs-on: ubuntu-24.04
     timeout-minutes: 240
-    container: rust:1.95.0-bookworm
+    container: rust:1.100.1-bookworm
     env:
       ARCH: ${{ matrix.arch }}
     steps:
@@ -34,7 +34,7 @@ jobs:
   clients:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
-    container: rust:1.95.0-bookworm
+    container: rust:1.100.1-bookworm
     steps:
       - uses: actions/checkout@v6
         with:
@@ -52,7 +52,7 @@ jobs:
     environment: release
     runs-on: ubuntu-24.04
     timeout-minutes: 60
-    container: rust:1.95.0-bookworm
+    container: rust:1.100.1-bookworm
     steps:
       - uses: actions/checkout@v6
         with:

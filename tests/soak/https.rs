@@ -32,7 +32,13 @@ impl HttpsClient {
         let pem = eventually("the CA exists", || run.ctl("m1", "certificate ca"));
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_slice(pem.as_bytes()).unwrap()).unwrap();
-        let config = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+        let config = ClientConfig::builder_with_provider(
+            rustls::crypto::aws_lc_rs::default_provider().into(),
+        )
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_root_certificates(roots)
+        .with_no_client_auth();
         let client = Self { config: Arc::new(config) };
 
         for node in run.nodes() {

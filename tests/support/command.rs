@@ -18,10 +18,9 @@ pub fn binary(name: &str) -> PathBuf {
         Some(dir) => PathBuf::from(dir),
         None => {
             let test = std::env::current_exe().expect("failed to get test binary path");
-            test.ancestors()
-                .nth(2)
-                .expect("test binary should be in target/<profile>/deps")
-                .to_owned()
+            // Cargo keeps the test somewhere below the directory of the programs.
+            let dir = test.ancestors().find(|dir| dir.join("swarmd").is_file());
+            dir.expect("swarmd is missing: run cargo xtask test").to_owned()
         }
     };
     let path = dir.join(name);

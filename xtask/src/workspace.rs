@@ -23,8 +23,14 @@ pub fn root() -> PathBuf {
 /// The package and the binary of the demo application.
 const DEMO: &str = "demo-web";
 
-/// The Cargo flag that enables the features of a release.
-pub const RELEASE_FEATURES: &str = "--features=swarm-node/jemalloc";
+/// The package with all programs that are installed on a host.
+pub const PROGRAMS: &str = "swarm";
+
+/// The Cargo flags that build `swarmctl` without the libraries of a node.
+pub const CLIENT_FLAGS: [&str; 3] = ["--package", PROGRAMS, "--no-default-features"];
+
+/// The Cargo flags that select the programs and the demo, without the features for tests.
+pub const RELEASE_FLAGS: [&str; 4] = ["--package", PROGRAMS, "--package", DEMO];
 
 /// Prefixes of the environment variables that `cargo run` sets for this package.
 const PACKAGE_ENV_PREFIXES: [&str; 2] = ["CARGO_PKG_", "CARGO_MANIFEST_"];
@@ -70,7 +76,7 @@ pub fn build_release() -> Result<()> {
     restic::install(&metadata.target_dir.join("release"))?;
 
     let mut command = cargo_for_first_build();
-    process::run(command.args(["build", "--release", "--locked"]).args(metadata.release_flags()))
+    process::run(command.args(["build", "--release", "--locked"]).args(RELEASE_FLAGS))
 }
 
 /// Creates a directory for build output, and removes any previous content.
@@ -114,22 +120,6 @@ impl Metadata {
     pub fn binary_flags(&self) -> Vec<String> {
         let names = self.binaries.iter().map(String::as_str).chain([DEMO]);
         names.map(|name| format!("--bin={name}")).collect()
-    }
-
-    /// Like [`Self::binary_flags`], but with the features of a release instead of those for tests.
-    pub fn release_flags(&self) -> Vec<String> {
-        let mut flags = self.product_flags();
-        flags.push(format!("--package={DEMO}"));
-        flags
-    }
-
-    /// Like [`Self::release_flags`], but without the demo.
-    pub fn product_flags(&self) -> Vec<String> {
-        let mut flags = vec![RELEASE_FEATURES.to_owned()];
-        for target in self.targets.iter().filter(|target| self.binaries.contains(&target.name)) {
-            flags.push(format!("--package={}", target.package));
-        }
-        flags
     }
 }
 

@@ -15,6 +15,7 @@ pub mod error;
 mod frontend;
 mod input;
 mod output;
+pub mod program;
 mod provision;
 mod registry_auth;
 mod view;

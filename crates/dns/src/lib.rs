@@ -31,6 +31,7 @@ pub mod host_config;
 pub mod lookup;
 mod message;
 pub mod process;
+pub mod program;
 pub mod protocol;
 pub mod resolv_conf;
 pub mod resolver;

@@ -131,8 +131,8 @@ impl<T> Context<T> for nix::Result<T> {
 
 fn netlink_to_io_error(error: rtnetlink::Error) -> io::Error {
     match error {
-        rtnetlink::Error::NetlinkError(ErrorMessage { code: Some(code), .. }) => {
-            io::Error::from_raw_os_error(code.get().abs())
+        rtnetlink::Error::NetlinkError(ErrorMessage { code, .. }) => {
+            io::Error::from_raw_os_error(code.abs())
         }
         other => io::Error::other(other.to_string()),
     }

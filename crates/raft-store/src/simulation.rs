@@ -10,7 +10,9 @@ use prost::Message;
 
 use crate::disk::platform::Platform;
 use crate::raft::snapshot::encode_chunks;
-use crate::raft::wire::{Envelope, WireAppendRequest, WireTransferRequest, WireVoteRequest};
+use crate::raft::wire::{
+    Envelope, VoteRecord, WireAppendRequest, WireTransferRequest, WireVoteRequest,
+};
 use crate::replica::ReplicaConfig;
 use crate::tables::view::View;
 use crate::transport::RaftRpc;
@@ -72,12 +74,10 @@ pub fn summarize_rpc(rpc: RaftRpc, body: &[u8]) -> Option<RpcSummary> {
         }
         RaftRpc::Vote => {
             let call = WireVoteRequest::decode(body).ok()?;
-            let request = call.into_request().ok()?;
+            let VoteRecord { term, raft_id: candidate, .. } = call.vote?;
 
-            let term = request.vote.leader_id.term;
-            let candidate = request.vote.leader_id.voted_for;
             let kind = if call.pre_vote { "a pre-vote" } else { "a vote" };
-            let last = request.last_log_id.map(|log_id| (log_id.leader_id.term, log_id.index));
+            let last = call.last_log_id.map(|log_id| (log_id.term, log_id.index));
             let description =
                 format!("{candidate} requests {kind} in term {term}, last log {last:?}");
             Some(RpcSummary { target: call.target, term, leader: None, description })

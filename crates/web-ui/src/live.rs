@@ -270,7 +270,7 @@ mod tests {
     use super::*;
 
     fn content(fragments: &[(&str, &str)]) -> PageContent {
-        let text = |html: &str| maud::PreEscaped(html.to_owned());
+        let text = |html: &str| maud::Html::from_already_escaped(html.to_owned());
         fragments
             .iter()
             .fold(PageContent::new("map"), |page, (id, html)| page.with(*id, text(html)))

@@ -6,7 +6,7 @@ pub mod service;
 
 use std::time::SystemTime;
 
-use maud::{DOCTYPE, Markup, PreEscaped, html};
+use maud::{DOCTYPE, Html, html};
 use swarm_api::Task;
 
 use crate::asset;
@@ -34,7 +34,7 @@ pub struct Layout<'a> {
 
 impl Layout<'_> {
     /// Renders a complete page around `main`, with times relative to the current time.
-    pub fn render(&self, user: &User, main: &Markup) -> String {
+    pub fn render(&self, user: &User, main: &Html) -> String {
         let theme = Some(self.theme).filter(|theme| ["light", "dark"].contains(theme));
         let page = html! {
             (DOCTYPE)
@@ -70,7 +70,7 @@ impl Layout<'_> {
 
 /// Renders a row of tabs. Each tab is a label and the suffix that its URL adds to `base`, and
 /// `current` is the suffix of the page's own tab.
-pub fn tabs(label: &str, base: &str, tabs: &[(&str, &str)], current: &str) -> Markup {
+pub fn tabs(label: &str, base: &str, tabs: &[(&str, &str)], current: &str) -> Html {
     html! {
         nav.tabs aria-label=(label) {
             @for (suffix, label) in tabs {
@@ -83,7 +83,7 @@ pub fn tabs(label: &str, base: &str, tabs: &[(&str, &str)], current: &str) -> Ma
 }
 
 /// Renders the title of a live page, with its tabs or its filter.
-pub fn live_header(view: &View, cluster: &ClusterState) -> Markup {
+pub fn live_header(view: &View, cluster: &ClusterState) -> Html {
     match view {
         View::Stack(name) => crate::stack::header(name, ""),
         View::Service(name) => service::header(cluster, name, ""),
@@ -98,7 +98,7 @@ pub fn live_header(view: &View, cluster: &ClusterState) -> Markup {
 }
 
 /// Renders the content of a live page. `state_id` is the state ID of `content`.
-pub fn live_page(view: &View, state_id: &str, content: &PageContent) -> Markup {
+pub fn live_page(view: &View, state_id: &str, content: &PageContent) -> Html {
     let fragments: String =
         content.fragments.iter().map(|fragment| fragment.html.as_str()).collect();
     html! {
@@ -106,12 +106,12 @@ pub fn live_page(view: &View, state_id: &str, content: &PageContent) -> Markup {
             div data-load={ "/panel/problems/" (name) } data-interval="10" {}
         }
         div #live class=(content.class) data-page=(view.path()) data-state=(state_id) {
-            (PreEscaped(fragments))
+            (Html::from_already_escaped(fragments))
         }
     }
 }
 
-fn filter_input() -> Markup {
+fn filter_input() -> Html {
     html! {
         input #filter type="search" placeholder="Filter this page"
             aria-label="Filter by stack or service" autocomplete="off" spellcheck="false";
@@ -119,7 +119,7 @@ fn filter_input() -> Markup {
 }
 
 /// Renders the input that filters the rows of an object list.
-pub fn list_filter() -> Markup {
+pub fn list_filter() -> Html {
     html! {
         input #list-filter type="search" placeholder="Filter this page" aria-label="Filter the list"
             autocomplete="off" spellcheck="false";
@@ -128,7 +128,7 @@ pub fn list_filter() -> Markup {
 }
 
 /// Renders the panels below the live content of a view.
-pub fn panels(view: &View, cluster: &ClusterState, permissions: &Permissions) -> Markup {
+pub fn panels(view: &View, cluster: &ClusterState, permissions: &Permissions) -> Html {
     match view {
         View::Map | View::Services | View::Nodes | View::Volumes => html! {},
         View::Events => html! {
@@ -165,13 +165,13 @@ fn may_open_shell(task: &Task, permissions: &Permissions) -> bool {
     permissions.may_control_task(task.service_annotations.as_ref(), task.spec.as_deref())
 }
 
-fn failure_panel(url: &str) -> Markup {
+fn failure_panel(url: &str) -> Html {
     html! {
         section.panel #failures { h2 { "Failures" } div data-load=(url) data-interval="10" {} }
     }
 }
 
-fn usage_panel(query: &str) -> Markup {
+fn usage_panel(query: &str) -> Html {
     html! {
         section.panel.charts {
             div.toolbar { h2 { "Usage" } (range_selector()) }
@@ -181,7 +181,7 @@ fn usage_panel(query: &str) -> Markup {
 }
 
 /// Renders the terminal for the WebSocket at `path`.
-pub fn terminal_panel(path: &str) -> Markup {
+pub fn terminal_panel(path: &str) -> Html {
     html! {
         section.panel #terminal data-path=(path) {
             h2 { "Terminal" }
@@ -193,7 +193,7 @@ pub fn terminal_panel(path: &str) -> Markup {
 }
 
 /// Renders the log viewer for the event stream at `url`, which must have a query.
-pub fn log_panel(url: &str) -> Markup {
+pub fn log_panel(url: &str) -> Html {
     html! {
         section.panel.log-panel data-log=(url) {
             div.toolbar {
@@ -221,7 +221,7 @@ pub fn log_panel(url: &str) -> Markup {
 }
 
 /// Renders the usage page.
-pub fn usage_page() -> Markup {
+pub fn usage_page() -> Html {
     html! {
         div.page-header { h1 { "Usage" } div.actions { (range_selector()) } }
         section.panel.charts { div data-load="/panel/usage" data-interval="10" {} }
@@ -234,7 +234,7 @@ pub fn message_page(title: &str, text: &str) -> String {
 }
 
 /// Renders a page without the navigation.
-pub fn minimal_page(title: &str, content: &Markup) -> String {
+pub fn minimal_page(title: &str, content: &Html) -> String {
     let page = html! {
         (DOCTYPE)
         html lang="en" {

@@ -7,7 +7,7 @@ pub mod usage;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use swarm_api::{Service, ServiceSpec, time};
 use swarm_client::{CallError, Client, call};
 use swarm_docker_types::display::without_digest;
@@ -25,7 +25,7 @@ const MAX_AUDIT_EVENTS: usize = 100;
 const AUDIT_WINDOW: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Renders the audit log, newest first.
-pub async fn audit(client: &Client) -> Result<Markup, CallError> {
+pub async fn audit(client: &Client) -> Result<Html, CallError> {
     let since = std::time::SystemTime::now() - AUDIT_WINDOW;
     let request =
         ListAuditEventsRequest { since: Some(time::timestamp(since)), ..Default::default() };
@@ -69,7 +69,7 @@ pub async fn versions(
     client: &Client,
     name: String,
     permissions: &Permissions,
-) -> Result<Markup, CallError> {
+) -> Result<Html, CallError> {
     let request = GetServiceRequest { service: name.clone() };
     let response = call!(client, get_service, request)?;
     let service = response.service.unwrap_or_default();
@@ -133,7 +133,7 @@ fn may_restore(permissions: &Permissions, service: &Service, spec: &ServiceSpec)
 
 /// Renders the service spec in the format of `service inspect`. The spec is requested as the user,
 /// so the managers redact it for the user's role.
-pub async fn settings(client: &Client, name: String) -> Result<Markup, CallError> {
+pub async fn settings(client: &Client, name: String) -> Result<Html, CallError> {
     let request = GetServiceRequest { service: name };
     let service = call!(client, get_service, request)?.service.unwrap_or_default();
     let spec = service.spec.as_ref().map(swarm_docker_types::spec::ServiceSpec::from_api);

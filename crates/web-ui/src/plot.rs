@@ -1,6 +1,6 @@
 //! Renders time series as SVG charts. This module has no side effects.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 use swarm_rpc::HistorySample;
 
@@ -58,7 +58,7 @@ impl Range {
 }
 
 /// Renders the control that selects the range of all charts on the page.
-pub fn range_selector() -> Markup {
+pub fn range_selector() -> Html {
     html! {
         select #range aria-label="Time range" {
             option value="10m" { "Last 10 minutes" }
@@ -169,7 +169,7 @@ impl Chart {
 
     /// Renders the chart with a summary in the caption. `marks` are ordered by time. For assistive
     /// technology, the plot is a slider that selects a point; `charts.js` implements it.
-    pub fn render(&self, samples: &[HistorySample], marks: &[Mark], axis: TimeAxis) -> Markup {
+    pub fn render(&self, samples: &[HistorySample], marks: &[Mark], axis: TimeAxis) -> Html {
         let line = segments(samples, self.value, self.unit, axis);
         let limits = self.limit.map(|limit| segments(samples, limit, self.unit, axis));
 
@@ -212,7 +212,7 @@ impl Chart {
     }
 
     /// Renders the total of a count, or the current value with its peak and limit.
-    fn summary(&self, samples: &[HistorySample], values: &[u64], axis: TimeAxis) -> Markup {
+    fn summary(&self, samples: &[HistorySample], values: &[u64], axis: TimeAxis) -> Html {
         if self.unit == Unit::Count {
             return html! { b { (values.iter().sum::<u64>()) } " " small { "in total" } };
         }
@@ -232,7 +232,7 @@ impl Chart {
 }
 
 /// Renders the marks in a separate image, in which text is not stretched with the plot.
-fn render_marks(marks: &[Mark], axis: TimeAxis) -> Markup {
+fn render_marks(marks: &[Mark], axis: TimeAxis) -> Html {
     let percent = |mark: &Mark| axis.position(mark.at) * 100.0;
 
     // Where labels would overlap, that of a failure is shown, and otherwise the newest.

@@ -198,7 +198,7 @@ impl Server {
         layout: Layout<'_>,
         user: &User,
         headers: &HeaderMap,
-        main: &maud::Markup,
+        main: &maud::Html,
     ) -> Response {
         let name = self.0.live_views.cache().read().name.clone();
         let cluster = if name.is_empty() { "swarm" } else { &name };
@@ -416,7 +416,7 @@ async fn run_node_action(
     Ok(set_availability(&user.connection.client(), &id, &action).await?)
 }
 
-fn fragment_response(markup: maud::Markup) -> Html<String> {
+fn fragment_response(markup: maud::Html) -> Html<String> {
     Html(fill_times(&markup.into_string(), SystemTime::now()))
 }
 

@@ -27,7 +27,7 @@ pub mod source_diff;
 pub mod summary;
 pub mod variables;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use swarm_client::{CallError, Client, call};
 use swarm_rpc::{GetStackRequest, GetStackResponse};
 
@@ -111,7 +111,7 @@ impl Section {
     }
 
     /// Renders the page.
-    pub fn page(self, stack: &str, revision: u64) -> Markup {
+    pub fn page(self, stack: &str, revision: u64) -> Html {
         let interval = matches!(self, Self::History | Self::Git).then_some(REFRESH_SECONDS);
         let is_form = matches!(self, Self::Edit | Self::Follow | Self::Variables);
         html! {
@@ -124,7 +124,7 @@ impl Section {
 
 /// Renders the title, the status and the tabs of a stack. `current_tab` is the path suffix of a
 /// tab.
-pub fn header(stack: &str, current_tab: &str) -> Markup {
+pub fn header(stack: &str, current_tab: &str) -> Html {
     html! {
         div.page-header {
             h1 { a.parent href="/" { "Applications" } " " (stack) }

@@ -155,7 +155,12 @@ fn start_tls_receiver(host: &Host) -> Receiver {
     let identity = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
     fs::write(host.dir.path().join("ca.pem"), identity.cert.pem()).unwrap();
     let key = PrivateKeyDer::try_from(identity.signing_key.serialize_der()).unwrap();
-    let config = rustls::ServerConfig::builder().with_no_client_auth();
+    let config = rustls::ServerConfig::builder_with_provider(
+        rustls::crypto::aws_lc_rs::default_provider().into(),
+    )
+    .with_safe_default_protocol_versions()
+    .unwrap()
+    .with_no_client_auth();
     let config = Arc::new(config.with_single_cert(vec![identity.cert.der().clone()], key).unwrap());
     Receiver::tcp(&host.cluster, "m1", 6514, move |recorder, stream| {
         let connection = rustls::ServerConnection::new(config.clone()).unwrap();

@@ -91,7 +91,7 @@ impl Agent {
     /// Keeps a session with one of `managers`, and moves on to the next one when it fails.
     pub async fn run(self: Arc<Self>, managers: Arc<[String]>) {
         let mut backoff = BACKOFF.delays();
-        for attempt in self.number.. {
+        for attempt in self.number..usize::MAX {
             let addr = &managers[attempt % managers.len()];
             let Err(status) = self.run_session(addr, &mut backoff).await;
             self.state().record_failure(&status);

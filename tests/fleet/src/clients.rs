@@ -1,6 +1,5 @@
 //! Clients that use the API during the deployment, and their latencies. They send the requests of
 //! `swarmctl service ls`, `swarmctl top` and the web UI through the same SDK, but render nothing.
-#![expect(clippy::unwrap_used, reason = "benchmark code")]
 
 use std::time::{Duration, Instant};
 

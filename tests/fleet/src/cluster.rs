@@ -1,5 +1,4 @@
 //! The managers and agents of a run, and the measurement of what a phase costs them.
-#![expect(clippy::unwrap_used, clippy::print_stderr, reason = "benchmark code")]
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -9,7 +9,6 @@
 //! it on exit. It prints one tab-separated line per metric: name, unit and value. It fails if a task
 //! is evicted or a phase does not finish.
 #![forbid(unsafe_code)]
-#![expect(clippy::unwrap_used, clippy::print_stdout, reason = "benchmark code")]
 
 mod agent;
 mod clients;
@@ -26,15 +25,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use swarm_allocator as _;
 use tokio::runtime::Runtime;
 
 use crate::cluster::Cluster;
 use crate::workload::{REPLICAS, Workload};
-
-/// The allocator of the daemon.
-#[cfg(feature = "jemalloc")]
-#[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 /// Timeout for each benchmark phase.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(900);

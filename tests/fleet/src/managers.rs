@@ -1,6 +1,5 @@
 //! The managers, each in a child process. They replicate, authorize and forward over mutual TLS on
 //! loopback as in the daemon, but have neither its features nor its budgets, and run no agent.
-#![expect(clippy::unwrap_used, reason = "benchmark code")]
 
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};

@@ -1,5 +1,4 @@
 //! The phases of a run, in order. Each prints its metrics.
-#![expect(clippy::unwrap_used, reason = "benchmark code")]
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

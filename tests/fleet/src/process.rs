@@ -1,5 +1,4 @@
 //! The CPU time and memory of a process.
-#![expect(clippy::unwrap_used, reason = "benchmark code")]
 
 /// Returns the current and peak resident memory of a process in MiB.
 pub fn memory_usage_mib(pid: u32) -> (f64, f64) {

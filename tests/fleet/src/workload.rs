@@ -1,6 +1,5 @@
 //! The simulated applications: stacks of three services, each stack with its own network. The
 //! first service of every stack is also on one shared network, as if a reverse proxy used it.
-#![expect(clippy::unwrap_used, reason = "benchmark code")]
 
 use std::time::Duration;
 

@@ -52,7 +52,7 @@ impl Program {
         }
     }
 
-    /// Defines a binary. Its package must have the feature `jemalloc`, as the daemon's does.
+    /// Defines a binary.
     pub const fn binary(package: &'static str, name: &'static str) -> Self {
         Self { is_example: false, ..Self::example(package, name) }
     }
@@ -140,8 +140,7 @@ impl Program {
         }
 
         // The flags of the release select the same features, so that its libraries are reused.
-        build.args(metadata.release_flags()).arg(format!("--features={}/jemalloc", self.package));
-        process::run(&mut build)?;
+        process::run(build.args(workspace::RELEASE_FLAGS))?;
         Ok(release_dir.join(self.name))
     }
 

@@ -184,16 +184,16 @@ impl Component {
 /// Returns the crates that the binaries link, without those that only run during a build or test.
 fn list_crates() -> Result<Vec<Component>> {
     let mut tree = cargo_tree();
-    tree.args(workspace::metadata()?.product_flags());
+    tree.args(["--package", workspace::PROGRAMS]);
     let mut metadata = cargo();
-    metadata.args(["metadata", "--locked", "--format-version=1", workspace::RELEASE_FEATURES]);
+    metadata.args(["metadata", "--locked", "--format-version=1"]);
     for architecture in Architecture::ALL {
         tree.arg(format!("--target={architecture}-unknown-linux-gnu"));
         metadata.arg(format!("--filter-platform={architecture}-unknown-linux-gnu"));
     }
 
     let mut client_tree = cargo_tree();
-    client_tree.arg("--package=swarm-ctl");
+    client_tree.args(workspace::CLIENT_FLAGS);
     for platform in ClientPlatform::ALL {
         client_tree.arg(format!("--target={}", platform.target()));
         metadata.arg(format!("--filter-platform={}", platform.target()));

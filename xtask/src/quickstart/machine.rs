@@ -44,7 +44,7 @@ pub fn inspect(target_dir: &Path) -> Facts {
     let lab_root = std::env::var_os("SWARM_LAB_ROOT").unwrap_or_else(|| DEFAULT_LAB_ROOT.into());
     let lab_dir = existing_ancestor(Path::new(&lab_root));
     let lab_filesystem = statfs(lab_dir).map(|stats| stats.filesystem_type());
-    let earlier_output = size_of_files(&target_dir.join("debug/deps"));
+    let earlier_output = size_of_files(&target_dir.join("debug/build"));
 
     Facts {
         is_root: nix::unistd::geteuid().is_root(),
@@ -111,7 +111,13 @@ fn size_of_files(dir: &Path) -> u64 {
     let Ok(entries) = dir.read_dir() else {
         return 0;
     };
-    entries.flatten().filter_map(|entry| entry.metadata().ok()).map(|file| file.len()).sum()
+
+    let size = |entry: std::fs::DirEntry| match entry.metadata() {
+        Ok(metadata) if metadata.is_dir() => size_of_files(&entry.path()),
+        Ok(metadata) => metadata.len(),
+        Err(_) => 0,
+    };
+    entries.flatten().map(size).sum()
 }
 
 fn memory() -> Option<u64> {

@@ -56,7 +56,7 @@ impl FromStr for Profile {
 /// their directory.
 pub fn build_binaries(architecture: Architecture, profile: Profile) -> Result<PathBuf> {
     let mut command = cargo_build("build", profile);
-    command.args(workspace::metadata()?.release_flags());
+    command.args(workspace::RELEASE_FLAGS);
     if architecture.is_host() {
         process::run(&mut command)?;
         return profile.bin_dir(None);
@@ -95,7 +95,7 @@ pub fn build_client(platform: ClientPlatform, profile: Profile) -> Result<PathBu
 
 /// Runs a build command for only `swarmctl`, and returns the directory of the binary.
 fn build_swarmctl(mut command: Command, target: &str, profile: Profile) -> Result<PathBuf> {
-    command.args(["--package", "swarm-ctl", "--bin", "swarmctl"]);
+    command.args(workspace::CLIENT_FLAGS);
     rust_std::select_target(&mut command, target)?;
     process::run(&mut command)?;
     profile.bin_dir(Some(target))

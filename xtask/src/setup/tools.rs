@@ -211,9 +211,10 @@ buildx=${0%/*}/buildx
 
 /// Node.js and its libraries. Debian's release is too old for Testcontainers.
 const NODE_PACKAGES: &[&str] = &[
-    "nodejs=24.16.0=0",
+    "nodejs=26.10.0=0",
     "c-ares=1.34.8=2",
     "icu=78.3=2",
+    "libabseil=20260526.0=3",
     "libbrotlicommon=1.2.1=0",
     "libbrotlidec=1.2.1=0",
     "libbrotlienc=1.2.1=0",

@@ -30,6 +30,7 @@ pub mod log_reader;
 pub mod metrics;
 pub mod middleware;
 pub mod process;
+pub mod program;
 pub mod protocol;
 pub mod proxy;
 mod request;

@@ -18,6 +18,7 @@ pub struct InvalidKey;
 
 impl Key {
     /// Generates a random key.
+    #[expect(deprecated, reason = "users encrypt with their own SOPS, which may know only X25519")]
     pub fn generate() -> Self {
         Self::new(Identity::generate())
     }

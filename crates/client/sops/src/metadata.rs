@@ -75,10 +75,8 @@ impl<'a> Metadata<'a> {
             (regex.to_owned(), false)
         } else if let Some(suffix) = self.text("encrypted_suffix") {
             (regex::escape(suffix) + "$", true)
-        } else if let Some(suffix) = self.text("unencrypted_suffix") {
-            (regex::escape(suffix) + "$", false)
         } else {
-            return None;
+            (regex::escape(self.text("unencrypted_suffix")?) + "$", false)
         };
 
         let pattern = RegexBuilder::new(&pattern).size_limit(MAX_REGEX_BYTES).build().ok()?;

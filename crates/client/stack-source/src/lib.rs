@@ -11,7 +11,7 @@
 //! - [`convert`]: the process's side of a conversion.
 //! - [`sops`]: the messages for age keys and SOPS files.
 //!
-//! The binary is in `swarm-stack-helper`, so that the daemon and `swarmctl` do not depend on the
+//! The program's code is in `swarm-stack-helper`, so that the daemon and `swarmctl` do not depend on the
 //! libraries that only the binary uses, such as `age`.
 //!
 //! The confinement requires Linux. On other platforms, this crate has only the types of a conversion

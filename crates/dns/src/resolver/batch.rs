@@ -37,8 +37,8 @@ fn receive_batch(
     buffers: &mut [u8],
     on_query: &mut impl FnMut(&[u8], SocketAddr),
 ) -> io::Result<()> {
-    let mut slices: Vec<_> =
-        buffers.chunks_exact_mut(MAX_QUERY_SIZE).map(|buffer| [IoSliceMut::new(buffer)]).collect();
+    let (buffers, _) = buffers.as_chunks_mut::<MAX_QUERY_SIZE>();
+    let mut slices: Vec<_> = buffers.iter_mut().map(|buffer| [IoSliceMut::new(buffer)]).collect();
     let mut headers = MultiHeaders::<SockaddrStorage>::preallocate(slices.len(), None);
     let flags = MsgFlags::MSG_DONTWAIT;
     let messages = recvmmsg(socket.as_raw_fd(), &mut headers, slices.iter_mut(), flags, None)?;
@@ -46,7 +46,7 @@ fn receive_batch(
     // The messages borrow the buffers, so copy their sizes and addresses before reading the
     // queries.
     let messages: Vec<_> = messages.map(|query| (query.bytes, query.address)).collect();
-    for (buffer, (size, client)) in buffers.chunks_exact(MAX_QUERY_SIZE).zip(messages) {
+    for (buffer, (size, client)) in buffers.iter().zip(messages) {
         if let Some(client) = client.and_then(to_socket_addr) {
             on_query(&buffer[..size], client);
         }

@@ -3,7 +3,6 @@
 
 mod watcher;
 
-use std::convert::Infallible;
 use std::future::pending;
 use std::time::Duration;
 
@@ -28,10 +27,10 @@ impl OomReporter {
     }
 
     /// Calls `report` for each out-of-memory condition in `cgroup`.
-    pub async fn watch(&mut self, cgroup: &str, report: impl Fn()) -> Infallible {
+    pub async fn watch(&mut self, cgroup: &str, report: impl Fn()) -> ! {
         // Without a memory controller or a watcher, OOM kills are reported when the container
         // exits.
-        let Ok(watcher) = OomWatcher::open(cgroup) else { return pending().await };
+        let Ok(watcher) = OomWatcher::open(cgroup) else { pending::<!>().await };
 
         self.reported_kills = watcher.state().kills;
         // The container may have started before the watcher was opened.

@@ -178,7 +178,12 @@ pub fn sh(script: &str) -> ContainerSpec {
 pub fn shim_path() -> PathBuf {
     let dir = match std::env::var_os("SWARM_BIN_DIR") {
         Some(dir) => PathBuf::from(dir),
-        None => std::env::current_exe().unwrap().ancestors().nth(2).unwrap().to_owned(),
+        None => {
+            // Cargo keeps the test somewhere below the directory of the programs.
+            let test = std::env::current_exe().unwrap();
+            let dir = test.ancestors().find(|dir| dir.join("swarmd-shim").is_file());
+            dir.expect("swarmd-shim is missing: run cargo xtask test").to_owned()
+        }
     };
 
     let path = dir.join("swarmd-shim");

@@ -9,7 +9,9 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use netlink_packet_core::{NLM_F_CREATE, NLM_F_REPLACE};
-use netlink_packet_route::address::{AddressAttribute, AddressFlags, AddressMessage, CacheInfo};
+use netlink_packet_route::address::{
+    AddressAttribute, AddressCacheInfo, AddressFlags, AddressMessage,
+};
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 use nix::ifaddrs::{InterfaceAddress, getifaddrs};
 use nix::net::if_::InterfaceFlags;
@@ -93,13 +95,13 @@ impl Interface {
 
     /// Assigns `address` to the interface, or renews its lifetime.
     pub fn assign(&self, address: IpAddr) -> Result<()> {
-        let mut lifetimes = CacheInfo::default();
+        let mut lifetimes = AddressCacheInfo::default();
         lifetimes.ifa_valid = LIFETIME_SECS;
 
-        let mut flags = AddressFlags::Noprefixroute;
+        let mut flags = AddressFlags::NoPrefixRoute;
         if address.is_ipv6() {
             // The election has replaced duplicate address detection.
-            flags |= AddressFlags::Nodad;
+            flags |= AddressFlags::NoDad;
         }
 
         let mut message = address_message(self.index, address);

@@ -144,7 +144,7 @@ impl Links {
 
     /// Returns the link with the given name, or `None` if it does not exist.
     pub async fn find(&self, name: &str) -> Result<Option<Link>> {
-        let mut stream = self.handle.link().get().match_name(name).execute();
+        let mut stream = self.handle.link().dump().match_name(name).execute();
         let next = stream.try_next().await.context(|| format!("look up link {name}"));
         match next {
             Ok(link) => Ok(link.map(Link::from_message)),
@@ -179,7 +179,7 @@ impl Links {
     /// Adds an alternative name to a link.
     pub(crate) async fn add_alt_name(&self, name: &str, alt_name: &str) -> Result<()> {
         let index = self.index(name).await?;
-        let request = self.handle.link().property_add(index).alt_ifname(&[alt_name]);
+        let request = self.handle.link().property_add_altname(index, [alt_name]);
         request.execute().await.context(|| format!("add interface name {alt_name}"))
     }
 
@@ -269,7 +269,7 @@ impl Links {
     /// Adds an address to a link unless it is already assigned.
     pub async fn add_address(&self, name: &str, address: IpAddr, prefix_len: u8) -> Result<()> {
         let index = self.index(name).await?;
-        let request = self.handle.address().add(index, address, prefix_len).replace();
+        let request = self.handle.address().replace_ip(index, address, prefix_len);
         request.execute().await.context(|| format!("add address {address}/{prefix_len}"))
     }
 
@@ -288,15 +288,15 @@ impl Links {
         address: IpAddr,
         prefix_len: u8,
     ) -> Result<()> {
-        let mut flags = AddressFlags::Noprefixroute;
+        let mut flags = AddressFlags::NoPrefixRoute;
         if address.is_ipv6() {
             // The managers allocate unique addresses, so duplicate address detection is
             // unnecessary.
-            flags |= AddressFlags::Nodad;
+            flags |= AddressFlags::NoDad;
         }
 
-        let mut request = self.handle.address().add(index, address, prefix_len).replace();
-        request.message_mut().attributes.push(AddressAttribute::Flags(flags));
+        let builder = AddressMessageBuilder::<IpAddr>::new().ifindex(index).flags(flags);
+        let request = self.handle.address().replace(builder.address(address, prefix_len).build());
         request.execute().await.context(|| format!("add address {address}/{prefix_len}"))
     }
 
@@ -321,11 +321,13 @@ impl Links {
         address: Ipv4Addr,
         scope: AddressScope,
     ) -> Result<bool> {
-        let mut request =
-            self.handle.address().add(link, IpAddr::V4(address), IPV4_HOST_PREFIX_LEN);
-        request.message_mut().header.scope = scope;
-        let flags = AddressAttribute::Flags(AddressFlags::Noprefixroute);
-        request.message_mut().attributes.push(flags);
+        let message = AddressMessageBuilder::<Ipv4Addr>::new()
+            .ifindex(link)
+            .address(address, IPV4_HOST_PREFIX_LEN)
+            .scope(scope)
+            .flags(AddressFlags::NoPrefixRoute)
+            .build();
+        let request = self.handle.address().add(message);
         match request.execute().await.context(|| format!("add address {address}/32")) {
             Err(error) if error.is_already_exists() => Ok(false),
             other => other.map(|()| true),
@@ -335,7 +337,7 @@ impl Links {
     /// Removes an address from a link if it is assigned.
     pub(crate) async fn delete_address(&self, link: u32, address: Ipv4Addr) -> Result<()> {
         let message = AddressMessageBuilder::<Ipv4Addr>::new()
-            .index(link)
+            .ifindex(link)
             .address(address, IPV4_HOST_PREFIX_LEN)
             .build();
         let result = self.handle.address().del(message).execute().await;
@@ -378,12 +380,11 @@ impl Links {
     ) -> Result<()> {
         let mut request = NetlinkMessage::from(message);
         request.header.flags = flags;
-        let mut responses = self.handle.clone().request(request).context(&operation)?;
+        let mut responses = self.handle.request(request).context(&operation)?;
 
         while let Some(response) = responses.next().await {
-            // An acknowledgment is an error message without a code.
-            if let NetlinkPayload::Error(error) = response.payload
-                && error.code.is_some()
+            if let NetlinkPayload::Error(error) = response.context(&operation)?.payload
+                && !error.is_ack()
             {
                 return Err(NetError::kernel(operation(), error.to_io()));
             }
@@ -447,11 +448,11 @@ impl Veth<'_> {
             with_mac_and_mtu(LinkUnspec::new_with_name(self.peer), self.peer_mac, self.mtu);
         peer = with_single_queue(peer).setns_by_fd(self.peer_ns.raw_fd());
         if let Some(gso_max) = self.gso_max_size {
-            peer = peer.append_extra_attribute(LinkAttribute::GsoMaxSize(gso_max));
+            peer = peer.append_attribute(LinkAttribute::GsoMaxSize(gso_max));
         }
 
         let mut local = LinkVeth::new(self.name, self.peer)
-            .set_info_data(InfoData::Veth(InfoVeth::Peer(peer.build())));
+            .set_info_data(InfoData::Veth(vec![InfoVeth::Peer(peer.build())]));
         local = with_single_queue(with_mac_and_mtu(local, self.mac, self.mtu)).up();
         if let Some(controller) = self.bridge {
             local = local.controller(controller);
@@ -463,8 +464,8 @@ impl Veth<'_> {
 /// Requests the one queue per direction that a veth uses. By default, the kernel creates a queue
 /// for each CPU and then removes all but one, which waits for an RCU grace period.
 fn with_single_queue<T>(builder: LinkMessageBuilder<T>) -> LinkMessageBuilder<T> {
-    let builder = builder.append_extra_attribute(LinkAttribute::NumTxQueues(1));
-    builder.append_extra_attribute(LinkAttribute::NumRxQueues(1))
+    let builder = builder.append_attribute(LinkAttribute::NumTxQueues(1));
+    builder.append_attribute(LinkAttribute::NumRxQueues(1))
 }
 
 fn with_mac_and_mtu<T>(

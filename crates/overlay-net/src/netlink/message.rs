@@ -9,9 +9,7 @@ use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::time::Duration;
 
-use netlink_packet_core::{
-    NLA_F_NESTED, NLA_TYPE_MASK, NLM_F_ACK, NLM_F_DUMP_INTR, NLM_F_REQUEST, NLMSG_DONE, NLMSG_ERROR,
-};
+use netlink_packet_core::{NLA_F_NESTED, NLA_TYPE_MASK, NLM_F_ACK, NLM_F_DUMP_INTR, NLM_F_REQUEST};
 use nix::errno::Errno;
 use nix::sys::socket::{
     AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProtocol, SockType, bind, recv, send,
@@ -46,6 +44,10 @@ const MAX_NOTIFICATIONS: usize = 8192;
 /// Maximum number of times that an interrupted dump is repeated, and the delay before each.
 const MAX_DUMP_RETRIES: u32 = 50;
 const DUMP_RETRY_DELAY: Duration = Duration::from_millis(2);
+
+/// The types of the messages that end a response.
+const NLMSG_ERROR: u16 = libc::NLMSG_ERROR as u16;
+const NLMSG_DONE: u16 = libc::NLMSG_DONE as u16;
 
 /// Sequence number of a request that is sent alone. It can be reused, because each response is read
 /// completely before the next request is sent.

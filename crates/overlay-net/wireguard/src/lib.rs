@@ -22,6 +22,7 @@ pub mod keyring;
 pub mod mesh;
 pub mod network;
 pub mod process;
+pub mod program;
 pub mod protocol;
 pub mod relay;
 mod udp;

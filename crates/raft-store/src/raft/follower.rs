@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::raft::{AppendEntriesRequest, AppendResult};
 
 use super::consensus::Consensus;
 use super::{Types, Vote};
@@ -26,8 +26,9 @@ impl Consensus {
     pub(crate) async fn handle_heartbeat(
         &self,
         heartbeat: AppendEntriesRequest<Types>,
-    ) -> Result<AppendEntriesResponse<Types>, StoreError> {
+    ) -> Result<AppendResult<Types>, StoreError> {
         let vote = heartbeat.vote;
+        let prev_log_id = heartbeat.prev_log_id;
         let mut response = pin!(self.raft.append_entries(heartbeat));
 
         // This query is queued after the heartbeat, so it completes after the heartbeat is
@@ -44,7 +45,7 @@ impl Consensus {
         tokio::select! {
             biased;
             response = &mut response => response.map_err(fatal),
-            () = std::future::ready(()), if accepted => Ok(AppendEntriesResponse::Success),
+            () = std::future::ready(()), if accepted => Ok(Ok(prev_log_id)),
         }
     }
 }

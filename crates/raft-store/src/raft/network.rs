@@ -7,7 +7,7 @@ use openraft::RaftNetworkFactory;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use prost::Message;
@@ -139,7 +139,7 @@ impl RaftNetworkV2<Types> for Peer {
         &mut self,
         request: AppendEntriesRequest<Types>,
         option: RPCOption,
-    ) -> RpcResult<AppendEntriesResponse<Types>> {
+    ) -> RpcResult<AppendResult<Types>> {
         let rpc_timeout = if request.entries.is_empty() {
             option.hard_ttl()
         } else {
@@ -168,7 +168,7 @@ impl RaftNetworkV2<Types> for Peer {
             self.peers.log.abandon(Divergence::Leader);
         }
         self.check_log_in_use()?;
-        response.into_response().map_err(decode_error)
+        response.into_result(&request).map_err(decode_error)
     }
 
     async fn vote(

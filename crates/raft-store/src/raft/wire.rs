@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use openraft::EntryPayload;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderError, TransferLeaderRequest,
+    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderError, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::vote::RaftLeaderId;
@@ -31,7 +31,6 @@ pub(crate) struct WireError(pub(crate) &'static str);
 /// Values of [`WireAppendResponse::outcome`].
 mod append_outcome {
     pub(super) const SUCCESS: u32 = 0;
-    pub(super) const PARTIAL_SUCCESS: u32 = 1;
     pub(super) const CONFLICT: u32 = 2;
     pub(super) const HIGHER_VOTE: u32 = 3;
     pub(super) const FORKED: u32 = 4;
@@ -122,8 +121,6 @@ pub(crate) struct WireAppendResponse {
     /// One of the constants in [`append_outcome`].
     #[prost(uint32, tag = "1")]
     pub(crate) outcome: u32,
-    #[prost(message, optional, tag = "2")]
-    pub(crate) matched: Option<LogIdRecord>,
     #[prost(message, optional, tag = "3")]
     pub(crate) vote: Option<VoteRecord>,
 }
@@ -565,43 +562,41 @@ impl WireAppendRequest {
     }
 }
 
-impl From<AppendEntriesResponse<Types>> for WireAppendResponse {
-    fn from(response: AppendEntriesResponse<Types>) -> Self {
-        use AppendEntriesResponse::{Conflict, HigherVote, PartialSuccess, Success};
-        match response {
-            Success => Self { outcome: append_outcome::SUCCESS, ..Self::default() },
-            PartialSuccess(matched) => Self {
-                outcome: append_outcome::PARTIAL_SUCCESS,
-                matched: matched.as_ref().map(Into::into),
-                vote: None,
-            },
-            Conflict => Self { outcome: append_outcome::CONFLICT, ..Self::default() },
-            HigherVote(vote) => Self {
-                outcome: append_outcome::HIGHER_VOTE,
-                matched: None,
-                vote: Some((&vote).into()),
-            },
+impl From<AppendResult<Types>> for WireAppendResponse {
+    fn from(result: AppendResult<Types>) -> Self {
+        match result {
+            // A follower accepts all entries or none, so the leader knows both log IDs.
+            Ok(_) => Self { outcome: append_outcome::SUCCESS, vote: None },
+            Err(AppendError::Conflict { log_id: _, hint: _ }) => {
+                Self { outcome: append_outcome::CONFLICT, vote: None }
+            }
+            Err(AppendError::HigherVote(vote)) => {
+                Self { outcome: append_outcome::HIGHER_VOTE, vote: Some((&vote).into()) }
+            }
         }
     }
 }
 
 impl WireAppendResponse {
     /// The follower has other entries with the same IDs from this leader's term.
-    pub(crate) const FORKED: Self =
-        Self { outcome: append_outcome::FORKED, matched: None, vote: None };
+    pub(crate) const FORKED: Self = Self { outcome: append_outcome::FORKED, vote: None };
 
-    pub(crate) fn into_response(self) -> Result<AppendEntriesResponse<Types>, WireError> {
-        Ok(match self.outcome {
-            append_outcome::SUCCESS => AppendEntriesResponse::Success,
-            append_outcome::PARTIAL_SUCCESS => {
-                AppendEntriesResponse::PartialSuccess(self.matched.map(Into::into))
+    /// Returns the outcome of `request`, which this message answers.
+    pub(crate) fn into_result(
+        self,
+        request: &AppendEntriesRequest<Types>,
+    ) -> Result<AppendResult<Types>, WireError> {
+        let last_entry = request.entries.last().map(|entry| entry.log_id);
+        match (self.outcome, request.prev_log_id) {
+            (append_outcome::SUCCESS, previous) => Ok(Ok(last_entry.or(previous))),
+            (append_outcome::CONFLICT, Some(log_id)) => {
+                Ok(Err(AppendError::Conflict { log_id, hint: None }))
             }
-            append_outcome::CONFLICT => AppendEntriesResponse::Conflict,
-            append_outcome::HIGHER_VOTE => {
-                AppendEntriesResponse::HigherVote(required_vote(self.vote)?)
+            (append_outcome::HIGHER_VOTE, _) => {
+                Ok(Err(AppendError::HigherVote(required_vote(self.vote)?)))
             }
-            _ => return Err(WireError("append response")),
-        })
+            _ => Err(WireError("append response")),
+        }
     }
 }
 
@@ -611,7 +606,7 @@ impl WireVoteRequest {
             target,
             vote: Some((&request.vote).into()),
             last_log_id: request.last_log_id.as_ref().map(Into::into),
-            leadership_transfer: request.leadership_transfer,
+            leadership_transfer: request.leadership_transfer_from.is_some(),
             pre_vote: false,
         }
     }
@@ -620,10 +615,17 @@ impl WireVoteRequest {
         Self { pre_vote: true, ..Self::new(target, request) }
     }
 
-    pub(crate) fn into_request(self) -> Result<VoteRequest<Types>, WireError> {
-        let mut request =
-            VoteRequest::new(required_vote(self.vote)?, self.last_log_id.map(Into::into));
-        request.leadership_transfer = self.leadership_transfer;
+    /// Returns the request for a recipient whose current vote is `own_vote`.
+    pub(crate) fn into_request(self, own_vote: Vote) -> Result<VoteRequest<Types>, WireError> {
+        let vote = required_vote(self.vote)?;
+        let mut request = VoteRequest::new(vote, self.last_log_id.map(Into::into));
+
+        // A successor campaigns in the term after that of the leader that has chosen it, and a term
+        // has one leader. A delayed transfer thus cannot end the lease of a later leader.
+        let follows_own_term = own_vote.leader_id.term.checked_add(1) == Some(vote.leader_id.term);
+        if self.leadership_transfer && follows_own_term {
+            request.leadership_transfer_from = Some(own_vote);
+        }
         Ok(request)
     }
 }

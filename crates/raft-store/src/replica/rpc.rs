@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use futures::FutureExt;
-use openraft::raft::AppendEntriesResponse;
+use openraft::raft::AppendError;
 use prost::Message;
 use swarm_api::Node;
 use swarm_api::id::Id;
@@ -107,7 +107,7 @@ impl Replica {
         let prev_checksum = call.prev_checksum;
         let request = call.into_request()?;
         if let Some(vote) = forgotten_vote(consensus, &request.vote).await {
-            let response = AppendEntriesResponse::<Types>::HigherVote(vote);
+            let response = Err(AppendError::<Types>::HigherVote(vote));
             return Ok(WireAppendResponse::from(response).encode_to_vec());
         }
 
@@ -144,7 +144,9 @@ impl Replica {
         let call: WireVoteRequest = wire::decode(body, "vote")?;
         let consensus = self.check_target(call.target)?;
         self.check_sender(from, call.vote)?;
-        let request = call.into_request()?;
+
+        let own_vote = consensus.raft.with_raft_state(|state| *state.vote_ref()).await;
+        let request = call.into_request(own_vote.map_err(fatal_error)?)?;
 
         let term = request.vote.leader_id.term;
         if !consensus.peers.allows_vote(term, request.last_log_id, call.pre_vote).await {

@@ -59,7 +59,7 @@ impl ProxySettings {
         }
 
         // It evaluates the list only together with a proxy, whose URL does not matter.
-        let matcher = Matcher::builder().all("http://proxy").no(&self.no_proxy).build();
+        let matcher = Matcher::builder().all("http://proxy").no(&self.no_proxy).build_lossy();
         let origin = target.origin().ascii_serialization().parse::<http::Uri>();
         origin.is_ok_and(|origin| matcher.intercept(&origin).is_none())
     }

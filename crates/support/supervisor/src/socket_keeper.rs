@@ -10,4 +10,5 @@
 
 mod client;
 pub mod process;
+pub mod program;
 pub mod protocol;

@@ -1,6 +1,6 @@
 //! Icons. They are part of the HTML, so that they have the color of the surrounding text.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 /// A line drawing on a grid of 24 by 24 units, as SVG path data.
 #[derive(Debug, Clone, Copy)]
@@ -22,7 +22,7 @@ impl Icon {
     pub const THEME: Self = Self("M20 14A8.5 8.5 0 1 1 10 4a7 7 0 0 0 10 10z");
 
     /// Renders the icon. Screen readers skip it, so it needs a label next to it.
-    pub fn render(self) -> Markup {
+    pub fn render(self) -> Html {
         html! { svg.icon viewBox="0 0 24 24" aria-hidden="true" { path d=(self.0) {} } }
     }
 }

@@ -1,7 +1,7 @@
 //! Navigation: a sidebar with an entry for each area, and tabs for the pages of an area. On narrow
 //! screens, the sidebar is a menu.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::icon::Icon;
 use super::{PRODUCT_NAME, tabs};
@@ -116,7 +116,7 @@ impl Area {
 }
 
 /// Renders the navigation of the page at `path`.
-pub fn render(cluster: &str, path: &str, user_name: &str, permissions: &Permissions) -> Markup {
+pub fn render(cluster: &str, path: &str, user_name: &str, permissions: &Permissions) -> Html {
     html! {
         header #sidebar {
             div.brand {
@@ -145,7 +145,7 @@ pub fn render(cluster: &str, path: &str, user_name: &str, permissions: &Permissi
     }
 }
 
-fn entry(area: &Area, path: &str, permissions: &Permissions) -> Markup {
+fn entry(area: &Area, path: &str, permissions: &Permissions) -> Html {
     html! {
         @if let Some(first) = area.offered_pages(permissions).first() {
             a href=(first.path) aria-current=[area.contains(path).then_some("true")] {
@@ -156,7 +156,7 @@ fn entry(area: &Area, path: &str, permissions: &Permissions) -> Markup {
 }
 
 /// Renders the tabs of the area that has the page at `path`. A detail page has its own tabs.
-pub fn area_tabs(path: &str, permissions: &Permissions) -> Markup {
+pub fn area_tabs(path: &str, permissions: &Permissions) -> Html {
     for area in &AREAS {
         let pages = area.offered_pages(permissions);
         if pages.len() > 1 && pages.iter().any(|link| link.path == path) {

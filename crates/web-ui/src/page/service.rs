@@ -1,7 +1,7 @@
 //! The header and the tabs of a service. The overview is a live view, and the other tabs load their
 //! data as panels.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{failure_panel, log_panel, tabs, usage_panel};
 use crate::cluster::{ClusterState, stack_name};
@@ -25,7 +25,7 @@ pub fn parse_tab(path: &str) -> Option<(&str, &str)> {
 }
 
 /// Renders the title and the tabs of a service. `current_tab` is the path suffix of a tab.
-pub fn header(cluster: &ClusterState, name: &str, current_tab: &str) -> Markup {
+pub fn header(cluster: &ClusterState, name: &str, current_tab: &str) -> Html {
     let stack = cluster.service(name).map_or("", stack_name);
     html! {
         div.page-header {
@@ -40,7 +40,7 @@ pub fn header(cluster: &ClusterState, name: &str, current_tab: &str) -> Markup {
 }
 
 /// Renders the panels of the tab with the path suffix `tab`.
-pub fn panels(name: &str, tab: &str) -> Option<Markup> {
+pub fn panels(name: &str, tab: &str) -> Option<Html> {
     Some(match tab {
         "/logs" => log_panel(&format!("/log?service={name}")),
         "/metrics" => usage_panel(&format!("service={name}")),

@@ -1,6 +1,6 @@
 //! The task failures and events of the last seven days.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use prost_types::Timestamp;
 use serde::Deserialize;
 use swarm_client::{CallError, Client};
@@ -20,7 +20,7 @@ pub struct FailureQuery {
 }
 
 /// Renders the newest task failures with their last log lines.
-pub async fn failures(client: &Client, query: FailureQuery) -> Result<Markup, CallError> {
+pub async fn failures(client: &Client, query: FailureQuery) -> Result<Html, CallError> {
     let range = Some(HistoryRange { limit: MAX_FAILURES, ..Default::default() });
     let request = ListFailuresRequest { range, service: query.service, ..Default::default() };
     let response = match client.history().list_failures(request).await {
@@ -38,7 +38,7 @@ pub async fn failures(client: &Client, query: FailureQuery) -> Result<Markup, Ca
     })
 }
 
-fn failure_item(failure: &TaskFailure) -> Markup {
+fn failure_item(failure: &TaskFailure) -> Html {
     html! {
         li.problem {
             p {
@@ -57,12 +57,12 @@ fn failure_item(failure: &TaskFailure) -> Markup {
 }
 
 /// Renders the last log lines of a task, if there are any.
-pub fn log_lines(lines: &[String]) -> Markup {
+pub fn log_lines(lines: &[String]) -> Html {
     html! { @if !lines.is_empty() { pre.log-lines { (lines.join("\n")) } } }
 }
 
 /// Renders the newest changes to cluster objects.
-pub async fn events(client: &Client) -> Result<Markup, CallError> {
+pub async fn events(client: &Client) -> Result<Html, CallError> {
     let range = Some(HistoryRange { limit: MAX_EVENTS, ..Default::default() });
     let mut response = match client.history().list_events(ListEventsRequest { range }).await {
         Ok(response) => response.into_inner(),
@@ -85,7 +85,7 @@ pub async fn events(client: &Client) -> Result<Markup, CallError> {
     })
 }
 
-fn event_row(event: &HistoryEvent) -> Markup {
+fn event_row(event: &HistoryEvent) -> Html {
     let mut details = Vec::new();
     for (key, value) in &event.attributes {
         if let Some(field) = key.strip_suffix(".new") {
@@ -108,6 +108,6 @@ fn event_row(event: &HistoryEvent) -> Markup {
 }
 
 /// Says when the history starts, if that is within the range of a chart.
-pub fn start_note(start: Option<Timestamp>) -> Markup {
+pub fn start_note(start: Option<Timestamp>) -> Html {
     html! { @if start.is_some() { p.hint { "The history starts " (time_element(start.as_ref())) " ago." } } }
 }

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 use swarm_api::{DeployOutcome, Service};
 use swarm_client::{CallError, Client, call};
@@ -38,7 +38,7 @@ pub async fn render(
     client: &Client,
     cache: &ClusterCache,
     query: &UsageQuery,
-) -> Result<Markup, CallError> {
+) -> Result<Html, CallError> {
     if !query.service.is_empty() {
         return service_panel(client, &query.service, query.range).await;
     }
@@ -88,11 +88,11 @@ async fn fetch(
     Ok(has_samples.then_some((history, axis)))
 }
 
-fn no_samples() -> Markup {
+fn no_samples() -> Html {
     html! { p.muted { "No samples in this period. The managers record one every ten seconds." } }
 }
 
-fn overview(cluster: &ClusterState, all: &[HistorySeries], axis: TimeAxis) -> Markup {
+fn overview(cluster: &ClusterState, all: &[HistorySeries], axis: TimeAxis) -> Html {
     let nodes = all.iter().filter(|series| cluster.nodes.contains_key(&series.id));
     let services: Vec<_> =
         all.iter().filter_map(|series| Some((cluster.services.get(&series.id)?, series))).collect();
@@ -125,7 +125,7 @@ fn resource_charts() -> [Chart; 4] {
     ]
 }
 
-fn node_charts(cluster: &ClusterState, series: &HistorySeries, axis: TimeAxis) -> Markup {
+fn node_charts(cluster: &ClusterState, series: &HistorySeries, axis: TimeAxis) -> Html {
     let node = cluster.nodes.get(&series.id);
     let capacity = node.and_then(|node| node.description.as_ref()?.resources.clone());
     let capacity = capacity.unwrap_or_default();
@@ -140,7 +140,7 @@ fn node_charts(cluster: &ClusterState, series: &HistorySeries, axis: TimeAxis) -
     html! { @for chart in &charts { (chart.render(&series.samples, &[], axis)) } }
 }
 
-async fn service_panel(client: &Client, name: &str, range: Range) -> Result<Markup, CallError> {
+async fn service_panel(client: &Client, name: &str, range: Range) -> Result<Html, CallError> {
     let response = call!(client, get_service, GetServiceRequest { service: name.to_owned() })?;
     let service = response.service.unwrap_or_default();
     let ids = std::slice::from_ref(&service.id);

@@ -5,7 +5,7 @@ use axum::extract::{DefaultBodyLimit, Extension, Form, Path, Query, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{Html, IntoResponse, Redirect, Response};
 use axum::routing::{get, post};
-use maud::{Markup, html};
+use maud::html;
 use serde::Deserialize;
 use swarm_api::FollowSpec;
 use swarm_api::limits::MAX_STACK_BYTES;
@@ -61,7 +61,7 @@ fn render(
     user: &User,
     headers: &HeaderMap,
     title: &str,
-    main: &Markup,
+    main: &maud::Html,
 ) -> Response {
     let layout = Layout { title, path: "/stacks", scripts: &["stack.js"], ..Layout::default() };
     server.render_page(layout, user, headers, main)
@@ -78,7 +78,7 @@ fn form_page(
     user: &User,
     headers: &HeaderMap,
     title: &str,
-    form: &Markup,
+    form: &maud::Html,
 ) -> Response {
     if !user.permissions.may_operate() {
         return forbidden(user);

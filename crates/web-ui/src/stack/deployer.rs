@@ -7,7 +7,7 @@
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use prost::Message;
 use swarm_api::{Service, VariableChanges};
 use swarm_client::deploy::{DeployError, Pipeline, ResolveImage, keep_deployed_image};
@@ -60,11 +60,7 @@ impl Deployer {
 
     /// Renders the effect of `draft`, with the token for [`Self::apply`] unless there is nothing to
     /// deploy.
-    pub(crate) async fn preview(
-        &self,
-        client: &Client,
-        draft: &Draft,
-    ) -> Result<Markup, DraftError> {
+    pub(crate) async fn preview(&self, client: &Client, draft: &Draft) -> Result<Html, DraftError> {
         let (request, warnings) = self.prepare(client, draft).await?;
         let hash = request_hash(&request);
         let sources = request.spec.as_ref().map(|spec| spec.sources.clone()).unwrap_or_default();
@@ -183,7 +179,7 @@ impl Deployer {
 }
 
 /// Names the variables that the deployment stores or removes.
-fn variables_notice(changes: &VariableChanges) -> Markup {
+fn variables_notice(changes: &VariableChanges) -> Html {
     let set: Vec<&str> = changes.set.keys().map(String::as_str).collect();
     html! {
         @if !set.is_empty() { p.notice { "Variables to store: " (set.join(", ")) } }
@@ -194,7 +190,7 @@ fn variables_notice(changes: &VariableChanges) -> Markup {
 }
 
 /// Warns if the deployment replaces changes that the user may not have seen in the editor.
-fn overwrite_warning(draft: &Draft, stack: &GetStackResponse) -> Markup {
+fn overwrite_warning(draft: &Draft, stack: &GetStackResponse) -> Html {
     let latest = latest_revision(stack);
     html! {
         @if draft.base_revision == 0 && latest > 0 {

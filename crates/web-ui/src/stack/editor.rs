@@ -1,6 +1,6 @@
 //! The editor for the Compose files of a stack. [`super::draft`] parses the submitted form.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use swarm_api::ComposeFile;
 use swarm_rpc::GetStackResponse;
 
@@ -12,7 +12,7 @@ use crate::permissions::Permissions;
 const PLACEHOLDER: &str = "services:\n  web:\n    image: nginx\n    ports: [\"80:80\"]";
 
 /// Renders the editor for an existing stack.
-pub fn for_stack(name: &str, stack: &GetStackResponse, permissions: &Permissions) -> Markup {
+pub fn for_stack(name: &str, stack: &GetStackResponse, permissions: &Permissions) -> Html {
     html! {
         @if stack.follow.is_some() {
             p.notice.warning {
@@ -28,7 +28,7 @@ pub fn for_stack(name: &str, stack: &GetStackResponse, permissions: &Permissions
 
 /// Renders the form with the files of the latest revision of `current`. If `stack` is empty, the
 /// form asks for a name.
-pub fn form(stack: &str, current: &GetStackResponse, permissions: &Permissions) -> Markup {
+pub fn form(stack: &str, current: &GetStackResponse, permissions: &Permissions) -> Html {
     let mut files = editable_files(&current.sources);
     if files.is_empty() {
         files.push(ComposeFile { name: DEFAULT_NAME.into(), ..ComposeFile::default() });
@@ -53,7 +53,7 @@ pub fn form(stack: &str, current: &GetStackResponse, permissions: &Permissions) 
 }
 
 /// Renders a form with `fields`, whose changes are previewed and then deployed.
-pub fn previewed_form(current: &GetStackResponse, fields: &Markup) -> Markup {
+pub fn previewed_form(current: &GetStackResponse, fields: &Html) -> Html {
     html! {
         form #editor method="post" action="/stacks/preview" {
             input type="hidden" name="revision" value=(latest_revision(current));
@@ -76,7 +76,7 @@ pub fn previewed_form(current: &GetStackResponse, fields: &Markup) -> Markup {
     }
 }
 
-fn file_editor(file: &ComposeFile) -> Markup {
+fn file_editor(file: &ComposeFile) -> Html {
     html! {
         div.file {
             div.file-header {
@@ -100,7 +100,7 @@ fn file_editor(file: &ComposeFile) -> Markup {
     }
 }
 
-fn options(current: &GetStackResponse) -> Markup {
+fn options(current: &GetStackResponse) -> Html {
     html! {
         label {
             "Variables"
@@ -137,7 +137,7 @@ fn options(current: &GetStackResponse) -> Markup {
 
 /// Renders the field for the stack name, which is fixed unless `stack` is empty. Offers only the
 /// stacks of the user.
-pub fn name_field(stack: &str, permissions: &Permissions) -> Markup {
+pub fn name_field(stack: &str, permissions: &Permissions) -> Html {
     html! {
         @if !stack.is_empty() {
             input type="hidden" name="stack" value=(stack);

@@ -1,6 +1,6 @@
 //! The form with which a stack starts to follow a repository, or changes its settings.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use swarm_api::gitops::DEFAULT_INTERVAL;
 use swarm_api::{FollowSpec, duration, time};
 use swarm_rpc::FollowStackRequest;
@@ -10,7 +10,7 @@ use super::form::{Fields, FormError, variable_changes};
 use crate::permissions::Permissions;
 
 /// Renders the form with the values of `spec`. If `stack` is empty, the form asks for a name.
-pub fn form(stack: &str, spec: &FollowSpec, permissions: &Permissions) -> Markup {
+pub fn form(stack: &str, spec: &FollowSpec, permissions: &Permissions) -> Html {
     let interval = duration::format(spec.poll_interval());
     let is_new = spec.url.is_empty();
     html! {
@@ -44,7 +44,7 @@ const PATHS_HINT: &str = "One path per line. If empty, compose.yaml or another d
 const CREDENTIALS_HINT: &str =
     "For a private repository: the name of a secret with a token, USER:PASSWORD or an SSH key.";
 
-fn more_options(spec: &FollowSpec, permissions: &Permissions) -> Markup {
+fn more_options(spec: &FollowSpec, permissions: &Permissions) -> Html {
     let variables_hint = "One NAME=VALUE per line. Other variables of the stack keep their values.";
     let webhook_hint = "The name of the secret that signs push events. If empty, only polls.";
     let registry_hint = "For private images: the name of a secret with a Docker config.json.";
@@ -60,11 +60,11 @@ fn more_options(spec: &FollowSpec, permissions: &Permissions) -> Markup {
     }
 }
 
-fn input(name: &str, label: &str, value: &str, hint: &str) -> Markup {
+fn input(name: &str, label: &str, value: &str, hint: &str) -> Html {
     html! { label { (label) input name=(name) value=(value) spellcheck="false"; small { (hint) } } }
 }
 
-fn lines(name: &str, label: &str, value: &str, hint: &str) -> Markup {
+fn lines(name: &str, label: &str, value: &str, hint: &str) -> Html {
     html! {
         label {
             (label) textarea name=(name) rows="2" spellcheck="false" { (value) } small { (hint) }
@@ -72,7 +72,7 @@ fn lines(name: &str, label: &str, value: &str, hint: &str) -> Markup {
     }
 }
 
-fn checkbox(name: &str, value: &str, label: &str, is_checked: bool) -> Markup {
+fn checkbox(name: &str, value: &str, label: &str, is_checked: bool) -> Html {
     html! {
         label.option {
             input type="checkbox" name=(name) value=(value) checked[is_checked]; (label)

@@ -1,6 +1,6 @@
 //! The status of a stack that follows a Git repository, and the actions on it.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use swarm_api::gitops::{WEBHOOK_PATH, short_commit};
 use swarm_api::{FollowSpec, FollowStatus, StackFollow, SyncError, SyncState, duration};
 use swarm_rpc::GetStackResponse;
@@ -10,7 +10,7 @@ use crate::permissions::Permissions;
 use crate::view::format::time_element;
 
 /// Renders the sync state and the drift.
-pub fn badges(follow: &StackFollow, has_drifted: bool) -> Markup {
+pub fn badges(follow: &StackFollow, has_drifted: bool) -> Html {
     let class = match follow.state() {
         SyncState::Synced => "success",
         SyncState::Pending | SyncState::Syncing => "info",
@@ -24,7 +24,7 @@ pub fn badges(follow: &StackFollow, has_drifted: bool) -> Markup {
 }
 
 /// Renders the Git tab.
-pub fn render(name: &str, stack: &GetStackResponse, permissions: &Permissions) -> Markup {
+pub fn render(name: &str, stack: &GetStackResponse, permissions: &Permissions) -> Html {
     let Some(follow) = &stack.follow else { return not_followed(name, permissions) };
     let spec = follow.spec.clone().unwrap_or_default();
     let status = follow.status.clone().unwrap_or_default();
@@ -50,7 +50,7 @@ pub fn render(name: &str, stack: &GetStackResponse, permissions: &Permissions) -
     }
 }
 
-fn not_followed(name: &str, permissions: &Permissions) -> Markup {
+fn not_followed(name: &str, permissions: &Permissions) -> Html {
     html! {
         div.empty {
             h2 { "This stack does not follow a repository" }
@@ -62,7 +62,7 @@ fn not_followed(name: &str, permissions: &Permissions) -> Markup {
     }
 }
 
-fn problem(class: &str, title: &str, error: &SyncError) -> Markup {
+fn problem(class: &str, title: &str, error: &SyncError) -> Html {
     html! {
         div.notice.(class) {
             b { (title) } " "
@@ -73,7 +73,7 @@ fn problem(class: &str, title: &str, error: &SyncError) -> Markup {
     }
 }
 
-fn status_properties(spec: &FollowSpec, status: &FollowStatus) -> Markup {
+fn status_properties(spec: &FollowSpec, status: &FollowStatus) -> Html {
     html! {
         dl.properties #git-status {
             div { dt { "Repository" } dd { (spec.url) } }
@@ -92,7 +92,7 @@ fn status_properties(spec: &FollowSpec, status: &FollowStatus) -> Markup {
     }
 }
 
-fn settings(name: &str, spec: &FollowSpec) -> Markup {
+fn settings(name: &str, spec: &FollowSpec) -> Html {
     let webhook = (!spec.webhook_secret.is_empty()).then(|| format!("{WEBHOOK_PATH}{name}"));
     let properties = [
         ("Compose files", text_or(&spec.paths.join(", "), "default").to_owned()),
@@ -120,7 +120,7 @@ fn text_or<'a>(text: &'a str, default: &'a str) -> &'a str {
     if text.is_empty() { default } else { text }
 }
 
-fn actions(name: &str, state: SyncState) -> Markup {
+fn actions(name: &str, state: SyncState) -> Html {
     let button = |action: &str, label: &str, confirmation: &str| {
         html! {
             button #{ "git-" (action) } type="button" data-post={ "/stack/" (name) "/" (action) }

@@ -1,6 +1,6 @@
 //! The revisions of a stack, their changes, and the preview of a rollback.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use swarm_api::gitops::short_commit;
 use swarm_api::{StackRevision, duration};
 use swarm_client::stack::StackChange;
@@ -12,7 +12,7 @@ use super::{Section, get, latest_revision, plan, source_diff};
 use crate::view::format::{result_badge, time_element};
 
 /// Renders the revisions, newest first.
-pub fn table(name: &str, stack: &GetStackResponse, may_change: bool) -> Markup {
+pub fn table(name: &str, stack: &GetStackResponse, may_change: bool) -> Html {
     if stack.revisions.is_empty() {
         return html! {
             div.empty {
@@ -45,7 +45,7 @@ pub fn table(name: &str, stack: &GetStackResponse, may_change: bool) -> Markup {
     }
 }
 
-fn row(name: &str, revision: &StackRevision, is_latest: bool, may_restore: bool) -> Markup {
+fn row(name: &str, revision: &StackRevision, is_latest: bool, may_restore: bool) -> Html {
     let number = revision.number;
     html! {
         tr #{ "revision-" (number) } {
@@ -77,7 +77,7 @@ fn row(name: &str, revision: &StackRevision, is_latest: bool, may_restore: bool)
 }
 
 /// Renders the changes of revision `number`, or the changes since the latest revision if it is 0.
-pub async fn changes(client: &Client, name: &str, number: u64) -> Result<Markup, CallError> {
+pub async fn changes(client: &Client, name: &str, number: u64) -> Result<Html, CallError> {
     let stack = get(client, name, number).await?;
     let from = if number == 0 { latest_revision(&stack) } else { number - 1 };
     if !stack.revisions.iter().any(|revision| revision.number == from) {
@@ -107,7 +107,7 @@ pub async fn changes(client: &Client, name: &str, number: u64) -> Result<Markup,
 
 /// Renders the effect of a rollback to revision `number`, and the button that applies exactly this
 /// effect.
-pub async fn rollback(client: &Client, name: &str, number: u64) -> Result<Markup, CallError> {
+pub async fn rollback(client: &Client, name: &str, number: u64) -> Result<Html, CallError> {
     let request =
         RollbackStackRequest { stack: name.to_owned(), revision: number, ..Default::default() };
     let response = StackChange::Rollback(request).simulate(client).await?;
@@ -144,10 +144,7 @@ pub async fn rollback(client: &Client, name: &str, number: u64) -> Result<Markup
 }
 
 /// Compares the files of two revisions, if the user can read both.
-async fn compare_sources(
-    before: (GetStackResponse, u64),
-    after: (GetStackResponse, u64),
-) -> Markup {
+async fn compare_sources(before: (GetStackResponse, u64), after: (GetStackResponse, u64)) -> Html {
     let unreadable = [&after, &before].into_iter().find(|(stack, _)| stack.sources.is_empty());
     if let Some((stack, number)) = unreadable {
         return html! { p.muted { (missing_reason(stack, *number)) } };

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use swarm_api::Service;
 use swarm_api::stack::strip_prefix;
 use swarm_client::{CallError, Client, call};
@@ -26,7 +26,7 @@ const MAX_SERVICES_PER_CARD: usize = 6;
 const MAX_SERVICE_CARDS: usize = 48;
 
 /// Renders the page, which loads [`panel`].
-pub fn page(permissions: &Permissions) -> Markup {
+pub fn page(permissions: &Permissions) -> Html {
     html! {
         div.page-header {
             h1 { "Applications" }
@@ -52,7 +52,7 @@ pub async fn panel(
     client: &Client,
     cache: &ClusterCache,
     permissions: &Permissions,
-) -> Result<Markup, CallError> {
+) -> Result<Html, CallError> {
     let stacks = call!(client, list_stacks, ListStacksRequest::default())?.stacks;
     let _subscriber = cache.subscribe_when_ready().await;
 
@@ -61,7 +61,7 @@ pub async fn panel(
     Ok(if is_empty { empty(permissions) } else { cards(&cluster, &stacks) })
 }
 
-fn empty(permissions: &Permissions) -> Markup {
+fn empty(permissions: &Permissions) -> Html {
     html! {
         div.empty {
             h2 { "No applications yet" }
@@ -77,7 +77,7 @@ fn empty(permissions: &Permissions) -> Markup {
 }
 
 /// Renders `stacks` and the services without a stack.
-pub fn cards(cluster: &ClusterState, stacks: &[StackSummary]) -> Markup {
+pub fn cards(cluster: &ClusterState, stacks: &[StackSummary]) -> Html {
     let services: HashMap<&str, Vec<&Service>> = cluster.stacks().into_iter().collect();
     let services_of = |stack: &str| services.get(stack).map_or(&[][..], Vec::as_slice);
     let others = services_of("");
@@ -91,7 +91,7 @@ pub fn cards(cluster: &ClusterState, stacks: &[StackSummary]) -> Markup {
     }
 }
 
-fn stack_card(cluster: &ClusterState, stack: &StackSummary, services: &[&Service]) -> Markup {
+fn stack_card(cluster: &ClusterState, stack: &StackSummary, services: &[&Service]) -> Html {
     let path = format!("/stack/{}", stack.name);
     html! {
         article.application #{ "stack-" (stack.name) } {
@@ -118,7 +118,7 @@ fn stack_card(cluster: &ClusterState, stack: &StackSummary, services: &[&Service
     }
 }
 
-fn service_card(cluster: &ClusterState, service: &Service) -> Markup {
+fn service_card(cluster: &ClusterState, service: &Service) -> Html {
     let name = service.spec_name();
     let path = format!("/service/{name}");
     html! {
@@ -136,7 +136,7 @@ fn card_header(
     name: &str,
     path: &str,
     services: &[&Service],
-) -> Markup {
+) -> Html {
     html! {
         header {
             (icon.render())
@@ -147,7 +147,7 @@ fn card_header(
     }
 }
 
-fn service_item(cluster: &ClusterState, stack: &str, service: &Service) -> Markup {
+fn service_item(cluster: &ClusterState, stack: &str, service: &Service) -> Html {
     let name = service.spec_name();
     html! {
         li {
@@ -157,6 +157,6 @@ fn service_item(cluster: &ClusterState, stack: &str, service: &Service) -> Marku
     }
 }
 
-fn logs_link(name: &str, path: &str) -> Markup {
+fn logs_link(name: &str, path: &str) -> Html {
     html! { a href={ (path) "/logs" } aria-label={ "Logs of " (name) } { "Logs" } }
 }

@@ -1,7 +1,7 @@
 //! Locations of the stacks during a migration from Docker Swarm. The managers show them only to
 //! admins.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use swarm_client::migration::{describe_details, describe_location, describe_state};
 use swarm_client::{CallError, Client, call};
 use swarm_rpc::{GetMigrationStatusRequest, GetMigrationStatusResponse, StackLocation};
@@ -10,7 +10,7 @@ use swarm_rpc::{GetMigrationStatusRequest, GetMigrationStatusResponse, StackLoca
 pub const REFRESH_SECONDS: u32 = 5;
 
 /// Renders the locations, or nothing if no migration is in progress.
-pub async fn panel(client: &Client) -> Result<Markup, CallError> {
+pub async fn panel(client: &Client) -> Result<Html, CallError> {
     let request = GetMigrationStatusRequest { include_docker: false };
     let mut status = call!(client, get_migration_status, request)?;
     if status.stacks.is_empty() {
@@ -26,7 +26,7 @@ pub async fn panel(client: &Client) -> Result<Markup, CallError> {
     Ok(section(&status))
 }
 
-fn section(status: &GetMigrationStatusResponse) -> Markup {
+fn section(status: &GetMigrationStatusResponse) -> Html {
     html! {
         section.panel #migration {
             h2 { "Migration from Docker Swarm" }
@@ -44,7 +44,7 @@ fn section(status: &GetMigrationStatusResponse) -> Markup {
     }
 }
 
-fn row(stack: &StackLocation) -> Markup {
+fn row(stack: &StackLocation) -> Html {
     let has_failed = !stack.error.is_empty() || !stack.changed_service.is_empty();
     html! {
         tr {

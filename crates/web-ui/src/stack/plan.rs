@@ -1,6 +1,6 @@
 //! The effect of a deployment or rollback on objects and tasks.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use swarm_api::natural_sort::natural_cmp;
 use swarm_api::{ChangeAction, ObjectChange};
 use swarm_rpc::{SimulateChangeResponse, SimulatedSlot};
@@ -9,7 +9,7 @@ use swarm_rpc::{SimulateChangeResponse, SimulatedSlot};
 const MAX_SLOTS: usize = 200;
 
 /// Renders the result of a dry run, followed by the differences of the Compose files.
-pub fn render(response: &SimulateChangeResponse, source_diff: &Markup) -> Markup {
+pub fn render(response: &SimulateChangeResponse, source_diff: &Html) -> Html {
     let (changes, warnings) = match &response.stack {
         Some(result) => (result.changes.as_slice(), result.warnings.as_slice()),
         None => (&[][..], &[][..]),
@@ -22,7 +22,7 @@ pub fn render(response: &SimulateChangeResponse, source_diff: &Markup) -> Markup
 }
 
 /// Renders the differences of the Compose files and of the objects.
-pub fn comparison(changes: &[ObjectChange], source_diff: &Markup) -> Markup {
+pub fn comparison(changes: &[ObjectChange], source_diff: &Html) -> Html {
     html! {
         div.comparison {
             section.panel { h2 { "Compose files" } (source_diff) }
@@ -32,14 +32,14 @@ pub fn comparison(changes: &[ObjectChange], source_diff: &Markup) -> Markup {
 }
 
 /// Renders the changed objects with their changed fields.
-pub fn object_changes(changes: &[ObjectChange]) -> Markup {
+pub fn object_changes(changes: &[ObjectChange]) -> Html {
     html! {
         @if changes.is_empty() { p.muted { "No object differs." } }
         @for change in changes { (object_change(change)) }
     }
 }
 
-fn object_change(change: &ObjectChange) -> Markup {
+fn object_change(change: &ObjectChange) -> Html {
     let (class, action) = match change.action() {
         ChangeAction::Created => ("success", "create"),
         ChangeAction::Updated => ("info", "update"),
@@ -60,7 +60,7 @@ fn object_change(change: &ObjectChange) -> Markup {
 }
 
 /// Lists the affected tasks, starting with those that have a problem.
-fn tasks(response: &SimulateChangeResponse) -> Markup {
+fn tasks(response: &SimulateChangeResponse) -> Html {
     let mut slots: Vec<&SimulatedSlot> = response.slots.iter().collect();
     slots.sort_by(|a, b| {
         a.reason.is_empty().cmp(&b.reason.is_empty()).then_with(|| natural_cmp(&a.name, &b.name))
@@ -85,7 +85,7 @@ fn tasks(response: &SimulateChangeResponse) -> Markup {
     }
 }
 
-fn slot_row(slot: &SimulatedSlot) -> Markup {
+fn slot_row(slot: &SimulatedSlot) -> Html {
     html! {
         tr {
             th scope="row" { (slot.name) }
@@ -96,6 +96,6 @@ fn slot_row(slot: &SimulatedSlot) -> Markup {
     }
 }
 
-fn node_name(name: &str) -> Markup {
+fn node_name(name: &str) -> Html {
     html! { @if name.is_empty() { span.muted { "none" } } @else { (name) } }
 }

@@ -1,7 +1,7 @@
 //! The form for the everyday settings of a service. It shows and edits the text of the service's
 //! Compose file, so a service without such a file gets a pointer to where it is defined instead.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use swarm_client::{CallError, Client, call};
 use swarm_rpc::{GetServiceRequest, GetStackResponse};
 use swarm_stack_source::{
@@ -35,7 +35,7 @@ pub async fn panel(
     converter: &Converter,
     name: String,
     permissions: &Permissions,
-) -> Result<Markup, CallError> {
+) -> Result<Html, CallError> {
     let request = GetServiceRequest { service: name };
     let service = call!(client, get_service, request)?.service.unwrap_or_default();
     let name = service.spec_name();
@@ -78,11 +78,11 @@ pub async fn panel(
     })
 }
 
-fn pointer(title: &str, text: &Markup) -> Markup {
+fn pointer(title: &str, text: &Html) -> Html {
     html! { div.empty { h2 { (title) } p { (text) } } }
 }
 
-fn editor_pointer(stack: &str, reason: &str) -> Markup {
+fn editor_pointer(stack: &str, reason: &str) -> Html {
     let text = html! { (reason) br; a href=(Section::Edit.url(stack, 0)) { "Open the editor" } };
     pointer("A form cannot change this service", &text)
 }
@@ -93,7 +93,7 @@ pub(super) fn form(
     service: &str,
     current: &GetStackResponse,
     file: &ServiceSettings,
-) -> Markup {
+) -> Html {
     let fields = html! {
         input type="hidden" name="form" value="settings";
         input type="hidden" name="stack" value=(stack);
@@ -133,7 +133,7 @@ pub(super) fn form(
     previewed_form(current, &fields)
 }
 
-fn environment_row(name: &str, value: &str) -> Markup {
+fn environment_row(name: &str, value: &str) -> Html {
     html! {
         div.variable {
             input name="environment_name" value=(name) aria-label="Name" placeholder="NAME"

@@ -1,6 +1,6 @@
 //! Viewer for the Compose files of a revision.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use swarm_rpc::GetStackResponse;
 
 use super::latest_revision;
@@ -10,7 +10,7 @@ use super::latest_revision;
 const MAX_NUMBERED_LINES: usize = 20_000;
 
 /// Renders the files of `stack`, which was requested at `revision`.
-pub fn render(stack: &GetStackResponse, revision: u64) -> Markup {
+pub fn render(stack: &GetStackResponse, revision: u64) -> Html {
     if stack.sources.is_empty() {
         return html! {
             div.empty { h2 { "No Compose files to show" } p { (missing_reason(stack, revision)) } }

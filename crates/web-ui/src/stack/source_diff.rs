@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use similar::{ChangeTag, DiffOp, TextDiff};
 use swarm_api::ComposeFile;
 
@@ -14,7 +14,7 @@ const TIME_LIMIT: Duration = Duration::from_millis(500);
 const MAX_LINES: usize = 10_000;
 
 /// Runs [`render`] on a blocking thread.
-pub async fn compute(mut before: Vec<ComposeFile>, mut after: Vec<ComposeFile>) -> Markup {
+pub async fn compute(mut before: Vec<ComposeFile>, mut after: Vec<ComposeFile>) -> Html {
     let rendered = tokio::task::spawn_blocking(move || {
         // Browsers convert the line endings of the files that they edit.
         for file in before.iter_mut().chain(&mut after) {
@@ -26,7 +26,7 @@ pub async fn compute(mut before: Vec<ComposeFile>, mut after: Vec<ComposeFile>) 
 }
 
 /// Renders a unified diff of each file that differs.
-pub fn render(before: &[ComposeFile], after: &[ComposeFile]) -> Markup {
+pub fn render(before: &[ComposeFile], after: &[ComposeFile]) -> Html {
     let deadline = Instant::now() + TIME_LIMIT;
     let mut remaining = MAX_LINES;
 
@@ -35,8 +35,7 @@ pub fn render(before: &[ComposeFile], after: &[ComposeFile]) -> Markup {
         let mut config = TextDiff::configure();
         let diff = config.deadline(deadline).diff_lines(old.unwrap_or(""), new.unwrap_or(""));
         let groups = diff.grouped_ops(CONTEXT_LINES);
-        let hunks: Vec<Markup> =
-            groups.iter().map(|ops| hunk(&diff, ops, &mut remaining)).collect();
+        let hunks: Vec<Html> = groups.iter().map(|ops| hunk(&diff, ops, &mut remaining)).collect();
         files.push(html! {
             section.file {
                 h3 {
@@ -75,7 +74,7 @@ fn text_of<'a>(files: &'a [ComposeFile], name: &str) -> Option<&'a str> {
     files.iter().find(|file| file.name == name).map(|file| file.text.as_str())
 }
 
-fn hunk(diff: &TextDiff<'_, '_, '_, str>, ops: &[DiffOp], remaining: &mut usize) -> Markup {
+fn hunk(diff: &TextDiff<'_, '_, str>, ops: &[DiffOp], remaining: &mut usize) -> Html {
     let changes: Vec<_> =
         ops.iter().flat_map(|op| diff.iter_changes(op)).take(*remaining).collect();
     *remaining -= changes.len();

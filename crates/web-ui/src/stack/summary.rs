@@ -1,6 +1,6 @@
 //! The status line and the objects of one stack.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use swarm_api::{Service, StackRevision};
 use swarm_rpc::GetStackResponse;
 
@@ -11,7 +11,7 @@ use crate::permissions::Permissions;
 use crate::view::address;
 
 /// Renders the health of a stack.
-pub fn health_badge(health: Health) -> Markup {
+pub fn health_badge(health: Health) -> Html {
     let (class, label) = match health {
         Health::Empty => ("muted", "no services"),
         Health::Idle => ("muted", "idle"),
@@ -24,7 +24,7 @@ pub fn health_badge(health: Health) -> Markup {
 
 /// Renders the result of the latest revision if it has failed. The stack may still be healthy,
 /// because it was rolled back.
-pub fn failure_badge(latest: Option<&StackRevision>) -> Markup {
+pub fn failure_badge(latest: Option<&StackRevision>) -> Html {
     html! {
         @if let Some(revision) = latest.filter(|revision| revision.result().is_failure()) {
             " " span.badge.danger { "deployment " (revision.result().as_str()) }
@@ -38,7 +38,7 @@ pub fn status(
     name: &str,
     stack: &GetStackResponse,
     permissions: &Permissions,
-) -> Markup {
+) -> Html {
     let services = cluster.services.values().filter(|service| stack_name(service) == name);
     let services: Vec<&Service> = services.collect();
     let health = StackHealth::new(cluster, &services);
@@ -69,7 +69,7 @@ pub fn status(
 }
 
 /// Renders the networks, secrets and configs of a stack.
-pub fn objects(stack: &GetStackResponse) -> Markup {
+pub fn objects(stack: &GetStackResponse) -> Html {
     let kinds = [
         ("Networks", "/network/", &stack.networks),
         ("Secrets", "/secret/", &stack.secrets),

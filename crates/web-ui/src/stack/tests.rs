@@ -57,7 +57,7 @@ fn offers_only_controls_that_the_role_may_use() {
             history::table("shop", &stack, permissions.may_change("shop")),
             git::render("shop", &stack, &permissions),
         ];
-        let html = html.map(Markup::into_string).concat();
+        let html = html.map(Html::into_string).concat();
         let controls = ["/edit", "/remove", "/rollback?revision=1", "/unfollow", "/resume"];
         assert_eq!(controls.map(|path| html.contains(path)), expected, "{permissions:?}");
     }

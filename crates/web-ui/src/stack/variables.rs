@@ -1,6 +1,6 @@
 //! The page for the variables of a stack. It shows their names, but never their values.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use swarm_rpc::GetStackResponse;
 
 use super::editor::previewed_form;
@@ -8,7 +8,7 @@ use crate::permissions::Permissions;
 
 /// Renders the variables. A change is previewed and deployed if the user can edit the stack's
 /// files. Otherwise the change is only stored, which makes a followed stack sync.
-pub fn render(name: &str, stack: &GetStackResponse, permissions: &Permissions) -> Markup {
+pub fn render(name: &str, stack: &GetStackResponse, permissions: &Permissions) -> Html {
     if !permissions.may_change(name) {
         return html! {
             @if stack.variables.is_empty() { p.muted { "The stack stores no variables." } }
@@ -35,7 +35,7 @@ pub fn render(name: &str, stack: &GetStackResponse, permissions: &Permissions) -
     }
 }
 
-fn fields(name: &str, stack: &GetStackResponse) -> Markup {
+fn fields(name: &str, stack: &GetStackResponse) -> Html {
     html! {
         input type="hidden" name="form" value="variables";
         input type="hidden" name="stack" value=(name);

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use swarm_api::route::{DEFAULT_HTTP_PORT, DEFAULT_HTTPS_PORT, effective_routes};
 use swarm_api::{HttpRoute, Node, PortConfig, Protocol, PublishMode, Service, TaskState};
 
@@ -14,7 +14,7 @@ use crate::page::icon::Icon;
 const MAX_LINKS: usize = 6;
 
 /// Renders links to the addresses of `services`, routes first.
-pub fn links(cluster: &ClusterState, services: &[&Service]) -> Markup {
+pub fn links(cluster: &ClusterState, services: &[&Service]) -> Html {
     let routes = services.iter().flat_map(|service| effective_routes(service));
     let mut urls: Vec<String> = routes.filter_map(|route| route_url(cluster, route)).collect();
     for service in services {
@@ -34,7 +34,7 @@ pub fn links(cluster: &ClusterState, services: &[&Service]) -> Markup {
 }
 
 /// Renders a link that opens an application in a new tab, without access to this page.
-pub fn link(url: &str, label: &str) -> Markup {
+pub fn link(url: &str, label: &str) -> Html {
     html! {
         a.address href=(url) target="_blank" rel="noopener noreferrer" {
             (label) (Icon::EXTERNAL.render())

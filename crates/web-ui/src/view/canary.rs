@@ -1,7 +1,7 @@
 //! Canary release section of the service page: the live comparison of the versions, and the
 //! controls that override it.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use swarm_api::{CanaryStatus, CanaryVerdict, Service, ServiceSpec};
 use swarm_docker_types::display::without_digest;
 
@@ -13,7 +13,7 @@ pub fn service_section(
     cluster: &ClusterState,
     service: &Service,
     permissions: &Permissions,
-) -> Option<Markup> {
+) -> Option<Html> {
     service.canary.as_ref()?;
     let annotations = service.spec.as_ref().and_then(|spec| spec.annotations.as_ref());
     let may_control = permissions.may_change_object(annotations)
@@ -38,7 +38,7 @@ pub fn service_section(
     })
 }
 
-fn comparison(service: &Service, status: &CanaryStatus) -> Markup {
+fn comparison(service: &Service, status: &CanaryStatus) -> Html {
     let versions = [
         ("New", image(service.spec.as_ref()), status.canary.unwrap_or_default()),
         ("Stable", image(service.previous_spec.as_ref()), status.stable.unwrap_or_default()),
@@ -81,13 +81,13 @@ fn image(spec: Option<&ServiceSpec>) -> String {
     container.map(|container| without_digest(&container.image).to_string()).unwrap_or_default()
 }
 
-fn verdict(verdict: CanaryVerdict) -> Markup {
+fn verdict(verdict: CanaryVerdict) -> Html {
     let is_pending = verdict == CanaryVerdict::InsufficientTraffic;
     html! { span.danger[verdict == CanaryVerdict::Fail].muted[is_pending] { (verdict.name()) } }
 }
 
 /// Renders the settings for the properties of the service.
-pub fn property(service: &Service) -> Markup {
+pub fn property(service: &Service) -> Html {
     let Some(config) = service.canary_config() else { return html! {} };
     let settings = config.describe().map(|(label, value)| format!("{label}: {value}"));
     html! { div { dt { "Canary" } dd { (settings.join("; ")) } } }

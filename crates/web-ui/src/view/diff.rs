@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::ops::Range;
 
-use maud::Markup;
+use maud::Html;
 use serde::Serialize;
 
 /// HTML fragment identified by the ID of its root element.
@@ -46,27 +46,28 @@ impl PageContent {
     }
 
     #[must_use]
-    pub fn with(mut self, id: impl Into<String>, html: Markup) -> Self {
+    pub fn with(mut self, id: impl Into<String>, html: Html) -> Self {
         self.add(id, html);
         self
     }
 
-    pub fn add(&mut self, id: impl Into<String>, html: Markup) {
+    pub fn add(&mut self, id: impl Into<String>, html: Html) {
         self.add_list(id, html, &[]);
     }
 
     /// Adds a fragment whose `html` contains `rows` as consecutive children of one element. Patches
     /// omit unchanged rows, so each row needs a unique ID or link by which the browser script can
     /// find it.
-    pub fn add_list(&mut self, id: impl Into<String>, html: Markup, rows: &[Markup]) {
+    pub fn add_list(&mut self, id: impl Into<String>, html: Html, rows: &[Html]) {
         let html = html.into_string();
 
         let mut row_ranges = Vec::new();
         let mut end = 0;
         for row in rows {
-            if let Some(offset) = html[end..].find(&row.0) {
+            let text = row.clone().into_string();
+            if let Some(offset) = html[end..].find(&text) {
                 let start = end + offset;
-                end = start + row.0.len();
+                end = start + text.len();
                 row_ranges.push(start..end);
             }
         }
@@ -159,7 +160,7 @@ mod tests {
     use super::*;
 
     fn list(title: &str, rows: &[(&str, &str)]) -> PageContent {
-        let rows: Vec<Markup> =
+        let rows: Vec<Html> =
             rows.iter().map(|(id, text)| html! { li #(id) title=">" { (text) } }).collect();
         let mut content = PageContent::new("list");
         content.add_list("l", html! { ul #l title=(title) { @for row in &rows { (row) } } }, &rows);

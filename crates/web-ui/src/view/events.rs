@@ -1,7 +1,7 @@
 //! Recent events, derived from the last state change of each task, node and service, and from
 //! volume operations.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use prost_types::Timestamp;
 use swarm_api::object::Stored;
 use swarm_api::time::to_nanos;
@@ -21,7 +21,7 @@ struct Event {
     timestamp: Timestamp,
     style: TaskStyle,
     id: String,
-    text: Markup,
+    text: Html,
 }
 
 /// Renders the most recent events, newest first.
@@ -37,7 +37,7 @@ pub fn render(cluster: &ClusterState) -> PageContent {
     });
     events.truncate(MAX_EVENTS);
 
-    let lines: Vec<Markup> = events.iter().map(line).collect();
+    let lines: Vec<Html> = events.iter().map(line).collect();
     let mut content = PageContent::new("events");
     if lines.is_empty() {
         let text = "Changes to tasks, services, nodes and volumes appear here.";
@@ -49,7 +49,7 @@ pub fn render(cluster: &ClusterState) -> PageContent {
     content
 }
 
-fn line(event: &Event) -> Markup {
+fn line(event: &Event) -> Html {
     html! {
         p #(event.id) {
             (time_element(Some(&event.timestamp)))
@@ -123,7 +123,7 @@ fn service_events(service: &Service) -> Vec<Event> {
     events
 }
 
-fn describe_service(service: &Service, action: &str, reason: &str) -> Markup {
+fn describe_service(service: &Service, action: &str, reason: &str) -> Html {
     let name = service.spec_name();
     html! {
         "service " a href={ "/service/" (name) } { (name) } " " (action)

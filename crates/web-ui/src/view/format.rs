@@ -2,7 +2,7 @@
 
 use std::time::SystemTime;
 
-use maud::{Markup, PreEscaped, html};
+use maud::{Html, html};
 use prost_types::Timestamp;
 use swarm_api::Task;
 use swarm_api::time::unix_nanos;
@@ -18,10 +18,14 @@ const TIME_SUFFIX: &str = "\"></time>";
 
 /// Renders an empty `<time>` element. The relative time changes independently of cluster state, so
 /// [`fill_times`] and the browser script insert it later.
-pub fn time_element(at: Option<&Timestamp>) -> Markup {
+pub fn time_element(at: Option<&Timestamp>) -> Html {
     let truncated = at.map(|at| Timestamp { nanos: 0, ..*at });
     let text = rfc3339(truncated.as_ref()).replace(".000000000", "");
-    PreEscaped(if text.is_empty() { text } else { format!("{TIME_PREFIX}{text}{TIME_SUFFIX}") })
+    Html::from_already_escaped(if text.is_empty() {
+        text
+    } else {
+        format!("{TIME_PREFIX}{text}{TIME_SUFFIX}")
+    })
 }
 
 /// Inserts the time relative to `now` into every empty `<time>` element.
@@ -54,7 +58,7 @@ fn format_age(seconds: i64) -> String {
 
 /// Renders a task as a small box (a block) with the text `label`. Color and shape indicate the
 /// task's state.
-pub fn render_block(cluster: &ClusterState, task: &Task, label: &str, body: Markup) -> Markup {
+pub fn render_block(cluster: &ClusterState, task: &Task, label: &str, body: Html) -> Html {
     let style = TaskStyle::for_task(task, cluster.nodes.get(&task.node_id)).as_str();
     let name = cluster.task_name(task);
     let reason = task.pending_reason();
@@ -90,7 +94,7 @@ pub fn pluralize(number: usize, noun: &str) -> String {
 }
 
 /// Renders the result of a revision, or nothing if none was recorded.
-pub fn result_badge(result: swarm_api::DeployResult) -> Markup {
+pub fn result_badge(result: swarm_api::DeployResult) -> Html {
     use swarm_api::DeployResult;
 
     let class = match result {

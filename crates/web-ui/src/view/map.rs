@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use swarm_api::natural_sort::natural_cmp;
 use swarm_api::{Node, NodeAvailability, Reachability, Task};
 use swarm_docker_types::display::without_digest;
@@ -90,11 +90,11 @@ fn density_class(node_count: usize, tasks_by_node: &HashMap<&str, Vec<&Task>>) -
     }
 }
 
-fn task_blocks(cluster: &ClusterState, tasks: &[&Task], density: &str) -> Vec<Markup> {
+fn task_blocks(cluster: &ClusterState, tasks: &[&Task], density: &str) -> Vec<Html> {
     tasks.iter().map(|task| task_block(cluster, task, density)).collect()
 }
 
-fn task_block(cluster: &ClusterState, task: &Task, density: &str) -> Markup {
+fn task_block(cluster: &ClusterState, task: &Task, density: &str) -> Html {
     let label = if task.slot == 0 { task.service_name().to_owned() } else { task.slot_name() };
     let image = match task.container() {
         Some(container) if density == "detailed" => Some(without_digest(&container.image)),
@@ -105,7 +105,7 @@ fn task_block(cluster: &ClusterState, task: &Task, density: &str) -> Markup {
     render_block(cluster, task, &label, html! { @if let Some(image) = image { small { (image) } } })
 }
 
-fn node_column(cluster: &ClusterState, node: &Node, blocks: &[Markup]) -> Markup {
+fn node_column(cluster: &ClusterState, node: &Node, blocks: &[Html]) -> Html {
     let is_inactive = node.is_down() || node.availability() != NodeAvailability::Active;
     html! {
         section.node.inactive[is_inactive] #{ "node-" (node.id) } {
@@ -117,7 +117,7 @@ fn node_column(cluster: &ClusterState, node: &Node, blocks: &[Markup]) -> Markup
 }
 
 /// Renders a node's manager status. Empty for workers.
-pub fn role_badge(node: &Node) -> Markup {
+pub fn role_badge(node: &Node) -> Html {
     let label = match &node.manager_status {
         None => return html! {},
         Some(status) if status.leader => "leader",
@@ -130,7 +130,7 @@ pub fn role_badge(node: &Node) -> Markup {
 }
 
 /// Renders warnings about a node's state, availability, disk space and firewall.
-pub fn state_badges(node: &Node) -> Markup {
+pub fn state_badges(node: &Node) -> Html {
     let status = node.status.clone().unwrap_or_default();
     let disk_warning = status.disk.map(|disk_warning| disk_warning.available).unwrap_or_default();
     let label = availability(node.availability());
@@ -154,7 +154,7 @@ pub fn state_badges(node: &Node) -> Markup {
 }
 
 /// Renders CPU, memory and disk usage, if the managers report it.
-pub fn resource_usage(cluster: &ClusterState, node: &Node) -> Markup {
+pub fn resource_usage(cluster: &ClusterState, node: &Node) -> Html {
     let resources =
         node.description.as_ref().and_then(|description| description.resources.as_ref());
     let Some((used, capacity)) = cluster.usage.get(&node.id).zip(resources) else {
@@ -178,7 +178,7 @@ pub fn resource_usage(cluster: &ClusterState, node: &Node) -> Markup {
 }
 
 /// Renders the number of tasks per style, which also serves as the legend.
-fn summary(cluster: &ClusterState, tasks_by_node: &HashMap<&str, Vec<&Task>>) -> Markup {
+fn summary(cluster: &ClusterState, tasks_by_node: &HashMap<&str, Vec<&Task>>) -> Html {
     let mut counts_by_style: BTreeMap<TaskStyle, usize> = BTreeMap::from([(TaskStyle::Running, 0)]);
     for task in tasks_by_node.values().flatten() {
         *counts_by_style
@@ -210,7 +210,7 @@ fn summary(cluster: &ClusterState, tasks_by_node: &HashMap<&str, Vec<&Task>>) ->
 
 /// Renders degraded and updating services with their errors. Blocked services (those with task
 /// errors or a paused update) are listed first.
-fn problems(cluster: &ClusterState) -> Markup {
+fn problems(cluster: &ClusterState) -> Html {
     let tasks_by_service = cluster.tasks_by_service();
     let mut services: Vec<_> = cluster.services.values().collect();
     services.sort_by(|a, b| natural_cmp(a.spec_name(), b.spec_name()));
@@ -251,7 +251,7 @@ fn is_blocked(status: &ServiceSummary<'_>) -> bool {
     status.has_task_errors() || status.service.is_update_paused()
 }
 
-fn problem_row(status: &ServiceSummary<'_>) -> Markup {
+fn problem_row(status: &ServiceSummary<'_>) -> Html {
     let name = status.service.spec_name();
     let ServiceSummary { counts, errors, .. } = status;
 

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use swarm_api::{Node, NodeAvailability, Task};
 use swarm_docker_types::node::role;
 
@@ -43,7 +43,7 @@ pub fn render(cluster: &ClusterState, id: &str, permissions: &Permissions) -> Pa
         .with("tasks", task_table(cluster, "Tasks", &tasks, &columns))
 }
 
-fn render_properties(cluster: &ClusterState, node: &Node) -> Markup {
+fn render_properties(cluster: &ClusterState, node: &Node) -> Html {
     let description = node.description.clone().unwrap_or_default();
     let resources = description.resources.unwrap_or_default();
     let platform = description.platform.unwrap_or_default();
@@ -83,7 +83,7 @@ pub fn role_label(node: &Node) -> &'static str {
     }
 }
 
-fn action_buttons(node: &Node) -> Markup {
+fn action_buttons(node: &Node) -> Html {
     let is_active = node.availability() == NodeAvailability::Active;
     html! {
         div.actions data-target=(node.id) data-name=(node.hostname()) {

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use swarm_api::{Node, TaskState};
 
 use super::PageContent;
@@ -39,7 +39,7 @@ pub fn render(cluster: &ClusterState) -> PageContent {
     content
 }
 
-fn row(cluster: &ClusterState, node: &Node, running: usize) -> Markup {
+fn row(cluster: &ClusterState, node: &Node, running: usize) -> Html {
     let engine = node.description.as_ref().and_then(|description| description.engine.as_ref());
     html! {
         tr #{ "node-" (node.id) } {

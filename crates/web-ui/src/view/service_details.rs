@@ -1,6 +1,6 @@
 //! Service page: tasks, volumes and actions. The other tabs are panels.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use swarm_api::service_spec::Mode;
 use swarm_api::{Service, slot};
 use swarm_docker_types::display::{ports, without_digest};
@@ -51,7 +51,7 @@ pub fn render(cluster: &ClusterState, name: &str, permissions: &Permissions) -> 
     }
 }
 
-fn render_properties(service: &Service, restarts: u64) -> Markup {
+fn render_properties(service: &Service, restarts: u64) -> Html {
     let image = service
         .spec
         .as_ref()
@@ -94,7 +94,7 @@ fn render_properties(service: &Service, restarts: u64) -> Markup {
     }
 }
 
-fn auto_update_property(service: &Service) -> Markup {
+fn auto_update_property(service: &Service) -> Html {
     let Some(policy) = service.auto_update() else { return html! {} };
     html! {
         div {
@@ -119,7 +119,7 @@ fn scalable_count(service: &Service) -> Option<u64> {
 }
 
 /// Renders action buttons, which prompt for confirmation. The managers enforce authorization.
-fn action_buttons(service: &Service, permissions: &Permissions) -> Markup {
+fn action_buttons(service: &Service, permissions: &Permissions) -> Html {
     let annotations = service.spec.as_ref().and_then(|spec| spec.annotations.as_ref());
     if !permissions.may_restart_object(annotations) {
         return html! {};

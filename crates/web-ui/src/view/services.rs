@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use swarm_api::quota::Resource;
 use swarm_api::service_spec::Mode;
 use swarm_api::{Service, StackQuotaStatus};
@@ -48,7 +48,7 @@ pub fn render(cluster: &ClusterState) -> PageContent {
 }
 
 /// Renders the text for a cluster without services.
-pub fn no_services() -> Markup {
+pub fn no_services() -> Html {
     html! {
         div.empty #no-services {
             h2 { "No services yet" }
@@ -66,7 +66,7 @@ pub fn service_rows(
     cluster: &ClusterState,
     services: &[&Service],
     tasks: &TaskGroups<'_>,
-) -> Vec<Markup> {
+) -> Vec<Html> {
     let rows = services.iter().map(|service| {
         let tasks = tasks.get(service.id.as_str()).map_or(&[][..], Vec::as_slice);
         service_row(cluster, &ServiceSummary::new(cluster, service, tasks))
@@ -75,7 +75,7 @@ pub fn service_rows(
 }
 
 /// Renders the table around [`service_rows`].
-pub fn service_table(rows: &[Markup]) -> Markup {
+pub fn service_table(rows: &[Html]) -> Html {
     html! {
         table {
             thead { tr {
@@ -97,7 +97,7 @@ pub fn quota_usage(quota: &StackQuotaStatus) -> String {
     format!("(quota: {})", usage.join(", "))
 }
 
-fn service_row(cluster: &ClusterState, status: &ServiceSummary<'_>) -> Markup {
+fn service_row(cluster: &ClusterState, status: &ServiceSummary<'_>) -> Html {
     let service = status.service;
     let name = service.spec_name();
     let stack = crate::cluster::stack_name(service);
@@ -124,7 +124,7 @@ fn service_row(cluster: &ClusterState, status: &ServiceSummary<'_>) -> Markup {
 }
 
 /// Renders running/desired replicas, or completed/total tasks for a job.
-pub fn replica_count(status: &ServiceSummary<'_>) -> Markup {
+pub fn replica_count(status: &ServiceSummary<'_>) -> Html {
     let counts = &status.counts;
     html! {
         @if status.service.is_job() {
@@ -135,7 +135,7 @@ pub fn replica_count(status: &ServiceSummary<'_>) -> Markup {
     }
 }
 
-fn task_blocks(cluster: &ClusterState, status: &ServiceSummary<'_>) -> Markup {
+fn task_blocks(cluster: &ClusterState, status: &ServiceSummary<'_>) -> Html {
     let mut visible: Vec<_> = status.tasks.iter().filter(|task| is_on_map(task)).collect();
     visible.sort_by_key(|task| (task.slot, &task.node_id));
     let exceeds_limit = visible.len() > MAX_BLOCKS;
@@ -147,7 +147,7 @@ fn task_blocks(cluster: &ClusterState, status: &ServiceSummary<'_>) -> Markup {
 }
 
 /// Renders a service's update state, scale-to-zero marker and task errors.
-pub fn status_badges(status: &ServiceSummary<'_>) -> Markup {
+pub fn status_badges(status: &ServiceSummary<'_>) -> Html {
     let is_scaled_to_zero = status.service.mode() == Mode::Replicated(Default::default());
     html! {
         @if let Some(update) = status.update_summary() { " " span.warning { (update) } }

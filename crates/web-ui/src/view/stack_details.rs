@@ -1,6 +1,6 @@
 //! The services of one stack. The other parts of the stack's page are panels.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::PageContent;
 use super::services::{quota_usage, service_rows, service_table};
@@ -15,7 +15,7 @@ pub fn render(cluster: &ClusterState, name: &str) -> PageContent {
         return content.with("no-services", empty);
     };
 
-    let rows: Vec<Markup> = service_rows(cluster, services, &cluster.tasks_by_service());
+    let rows: Vec<Html> = service_rows(cluster, services, &cluster.tasks_by_service());
     let section = html! {
         section.stack #services {
             (service_table(&rows))

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use swarm_api::Task;
 use swarm_api::id::short;
 use swarm_api::natural_sort::natural_cmp;
@@ -38,7 +38,7 @@ impl Column {
         }
     }
 
-    fn cell(self, cluster: &ClusterState, task: &Task) -> Markup {
+    fn cell(self, cluster: &ClusterState, task: &Task) -> Html {
         let image = task.container().map_or("", |container| &container.image);
         let since = task.status.as_ref().and_then(|status| status.timestamp);
         match self {
@@ -58,7 +58,7 @@ impl Column {
 }
 
 /// Renders a task's state and, if the task is not running, the reason.
-fn task_state(cluster: &ClusterState, task: &Task) -> Markup {
+fn task_state(cluster: &ClusterState, task: &Task) -> Html {
     let style = TaskStyle::for_task(task, cluster.nodes.get(&task.node_id));
     let reason = task.pending_reason();
     html! {
@@ -79,7 +79,7 @@ pub fn task_table(
     title: &str,
     tasks: &[&Task],
     columns: &[Column],
-) -> Markup {
+) -> Html {
     let mut seen_names = BTreeSet::new();
     let mut current = Vec::new();
     let mut history = Vec::new();
@@ -109,7 +109,7 @@ pub fn task_table(
     }
 }
 
-fn render_table(cluster: &ClusterState, tasks: &[&Task], columns: &[Column]) -> Markup {
+fn render_table(cluster: &ClusterState, tasks: &[&Task], columns: &[Column]) -> Html {
     html! {
         table {
             thead { tr { @for column in columns { th { (column.heading()) } } } }

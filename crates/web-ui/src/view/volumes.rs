@@ -1,6 +1,6 @@
 //! Volume list, for the whole cluster and for one service.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use swarm_api::{Standby, Volume, VolumeOperation, VolumePhase};
 use swarm_client::engine::api_path;
 use swarm_client::volume::{describe_progress, describe_result, percent_done, retry_reason};
@@ -20,21 +20,21 @@ pub fn render(cluster: &ClusterState) -> PageContent {
         return content;
     }
 
-    let rows: Vec<Markup> =
+    let rows: Vec<Html> =
         cluster.volume_summaries.iter().map(|summary| row(cluster, summary)).collect();
     content.add_list("volumes", html! { section #volumes { (table(&rows)) } }, &rows);
     content
 }
 
 /// Renders the volumes of a service. Returns `None` if it has none.
-pub fn service_section(cluster: &ClusterState, service: &str) -> Option<Markup> {
+pub fn service_section(cluster: &ClusterState, service: &str) -> Option<Html> {
     let summaries = cluster.volume_summaries.iter();
     let summaries = summaries.filter(|summary| summary.services.iter().any(|name| name == service));
-    let rows: Vec<Markup> = summaries.map(|summary| row(cluster, summary)).collect();
+    let rows: Vec<Html> = summaries.map(|summary| row(cluster, summary)).collect();
     (!rows.is_empty()).then(|| html! { section.panel #volumes { h2 { "Volumes" } (table(&rows)) } })
 }
 
-fn table(rows: &[Markup]) -> Markup {
+fn table(rows: &[Html]) -> Html {
     html! {
         table.objects {
             thead { tr {
@@ -46,7 +46,7 @@ fn table(rows: &[Markup]) -> Markup {
     }
 }
 
-fn row(cluster: &ClusterState, summary: &VolumeSummary) -> Markup {
+fn row(cluster: &ClusterState, summary: &VolumeSummary) -> Html {
     // The watched object is more recent than the polled one.
     let volume =
         summary.volume.as_ref().map(|polled| cluster.volumes.get(&polled.id).unwrap_or(polled));
@@ -84,7 +84,7 @@ fn row(cluster: &ClusterState, summary: &VolumeSummary) -> Markup {
 }
 
 /// Renders the availability of a volume, its operation in progress and its problems.
-pub fn status(cluster: &ClusterState, summary: &VolumeSummary, volume: Option<&Volume>) -> Markup {
+pub fn status(cluster: &ClusterState, summary: &VolumeSummary, volume: Option<&Volume>) -> Html {
     let Some(volume) = volume else { return html! { span.muted { "unmanaged" } } };
     // Failed backups and verifications are among the backup problems.
     let failure = volume
@@ -109,7 +109,7 @@ pub fn status(cluster: &ClusterState, summary: &VolumeSummary, volume: Option<&V
 }
 
 /// Renders the node and the time of the standby copy, which bounds what a failover would lose.
-fn standby_status(standby: &Standby, summary: &VolumeSummary) -> Markup {
+fn standby_status(standby: &Standby, summary: &VolumeSummary) -> Html {
     html! {
         @if let Some(captured_at) = &standby.captured_at {
             div { "standby on " (standby.hostname) " from " (time_element(Some(captured_at))) }
@@ -120,7 +120,7 @@ fn standby_status(standby: &Standby, summary: &VolumeSummary) -> Markup {
     }
 }
 
-fn operation_progress(cluster: &ClusterState, operation: &VolumeOperation) -> Markup {
+fn operation_progress(cluster: &ClusterState, operation: &VolumeOperation) -> Html {
     let retry_reason = retry_reason(operation);
     html! {
         div {

@@ -3,7 +3,6 @@
 //! A real node decodes and keeps all of them. Here, a thousand nodes share one machine with the
 //! managers, so only the probed service is decoded. Of the other items, the digest is enough to
 //! check each patch and to resume with a new leader.
-#![expect(clippy::unwrap_used, reason = "benchmark code")]
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::Instant;

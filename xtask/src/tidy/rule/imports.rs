@@ -53,6 +53,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "features",
         ],
     ),
+    ("programs", &["support", "dns", "overlay-net", "engine", "agent", "client", "ctl", "node"]),
 ];
 
 pub fn check(packages: &[Package]) -> Vec<Violation> {

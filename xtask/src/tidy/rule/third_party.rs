@@ -32,6 +32,7 @@ const RESTRICTED: &[(&str, &[&str])] = &[
 
 const ASYNC_PACKAGES: &[&str] = &[
     "demo-web",
+    "swarm",
     "swarm-access",
     "swarm-acme",
     "swarm-agent",
@@ -81,7 +82,6 @@ const ASYNC_PACKAGES: &[&str] = &[
     "swarm-scan",
     "swarm-signature",
     "swarm-sim",
-    "swarm-stack-helper",
     "swarm-stack-source",
     "swarm-standalone",
     "swarm-support-bundle",

@@ -1,12 +1,17 @@
-//! Unsafe code is restricted to three packages and requires a `SAFETY:` comment.
+//! Unsafe code is restricted to a few packages and requires a `SAFETY:` comment.
 
 use crate::tidy::source::Source;
 use crate::tidy::violation::Violation;
 
 /// Packages that may use unsafe code. The engine and overlay-net make system calls that have no
-/// safe binding, and the simulator overrides `getrandom`.
-const ALLOWED_DIRS: [&str; 4] =
-    ["crates/engine/src/", "crates/engine/shim/", "crates/overlay-net/src/", "tests/sim/"];
+/// safe binding, the allocator exports its options, and the simulator overrides `getrandom`.
+const ALLOWED_DIRS: [&str; 5] = [
+    "crates/engine/src/",
+    "crates/engine/shim/",
+    "crates/overlay-net/src/",
+    "crates/support/allocator/",
+    "tests/sim/",
+];
 /// Maximum number of lines between the comment and the unsafe block. The enclosing statement may
 /// start on an earlier line.
 const MAX_COMMENT_DISTANCE: usize = 8;

@@ -79,7 +79,7 @@ fn find_paraphrases(text: &str) -> Vec<Entry> {
 fn normalize(text: &str) -> String {
     let mut normalized = String::new();
     let mut previous = b' ';
-    for byte in text.bytes().chain([b' ']) {
+    for byte in text.bytes().chain(*b" ") {
         let is_boundary = !byte.is_ascii_alphanumeric()
             || byte.is_ascii_uppercase() && previous.is_ascii_lowercase();
         if is_boundary && previous.is_ascii_alphanumeric() {

@@ -49,13 +49,13 @@ mod tests {
     use super::*;
 
     fn count_violations(text: &str) -> usize {
-        check_workflow(&TextFile { path: "ci.yml".into(), text: text.into() }, "1.95.0").len()
+        check_workflow(&TextFile { path: "ci.yml".into(), text: text.into() }, "1.100.1").len()
     }
 
     #[test]
     fn reports_other_commands_and_compilers() {
-        assert_eq!(count_violations("image: rust:1.95.0-bookworm\n- run: .ci/run\n"), 0);
+        assert_eq!(count_violations("image: rust:1.100.1-bookworm\n- run: .ci/run\n"), 0);
         assert_eq!(count_violations("image: rust:1.94.0-bookworm\n- run: make\n"), 2);
-        assert_eq!(count_violations("image: rust:1.95.0-bookworm\n"), 1);
+        assert_eq!(count_violations("image: rust:1.100.1-bookworm\n"), 1);
     }
 }

@@ -195,7 +195,7 @@ impl Writer {
         if self.segment_size > 0 {
             let mut last_byte = [0];
             file.read_exact_at(&mut last_byte, self.segment_size - 1)?;
-            if last_byte != [b'\n'] {
+            if last_byte != *b"\n" {
                 self.segment_size += file.write(b"\n")? as u64;
             }
         }

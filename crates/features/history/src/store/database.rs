@@ -10,7 +10,10 @@ use std::path::Path;
 
 use prost::Message;
 use redb::backends::InMemoryBackend;
-use redb::{Durability, ReadOnlyTable, ReadableDatabase, ReadableTable, Table, TableDefinition};
+use redb::{
+    CompactionMode, Durability, ReadOnlyTable, ReadableDatabase, ReadableTable, Table,
+    TableDefinition,
+};
 use swarm_api::id::random_id;
 use swarm_api::time::UnixTime;
 use swarm_controller::clock::Clock;
@@ -227,7 +230,7 @@ impl Database {
 
     /// Returns the unused parts of the file to the file system.
     pub(super) fn compact(&mut self) -> Result<(), HistoryError> {
-        self.redb.compact()?;
+        self.redb.compact(CompactionMode::Balanced)?;
         Ok(())
     }
 }

@@ -6,10 +6,9 @@ use std::io;
 use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
-use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE, NetlinkSerializable};
+use netlink_packet_core::{Emitable, NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE};
 use netlink_packet_route::RouteNetlinkMessage;
 use netlink_packet_route::address::{AddressAttribute, AddressFlags};
-use netlink_packet_route::neighbour::NeighbourAttribute;
 use netlink_packet_route::route::RouteMessage;
 use nix::sys::socket::SockProtocol;
 use rtnetlink::{AddressMessageBuilder, LinkUnspec};
@@ -50,22 +49,21 @@ impl Batch {
 
     /// Like [`Batch::delete`], but takes a link index.
     pub fn delete_by_index(self, link: u32) -> Self {
-        let message = LinkUnspec::new_with_index(link).build();
+        let message = LinkUnspec::new_with_ifindex(link).build();
         self.with_message(RouteNetlinkMessage::DelLink(message), NO_FLAGS)
     }
 
     /// Adds an address to a link without a prefix route.
     pub fn add_address(self, link: u32, address: Ipv4Addr, prefix_len: u8) -> Self {
-        let builder = AddressMessageBuilder::<Ipv4Addr>::new().index(link);
+        let builder = AddressMessageBuilder::<Ipv4Addr>::new().ifindex(link);
         let mut message = builder.address(address, prefix_len).build();
-        message.attributes.push(AddressAttribute::Flags(AddressFlags::Noprefixroute));
+        message.attributes.push(AddressAttribute::Flags(AddressFlags::NoPrefixRoute));
         self.with_message(RouteNetlinkMessage::NewAddress(message), NLM_F_CREATE | NLM_F_REPLACE)
     }
 
     /// Adds or replaces a permanent neighbor entry.
     pub fn add_neighbor(self, link: u32, address: Ipv4Addr, mac: Mac) -> Self {
-        let mut message = Neighbor::Address { address, mac }.message(link);
-        message.attributes.push(NeighbourAttribute::LinkLayerAddress(mac.to_vec()));
+        let message = Neighbor::Address { address, mac }.message(link);
         self.with_message(RouteNetlinkMessage::NewNeighbour(message), NLM_F_CREATE | NLM_F_REPLACE)
     }
 
@@ -101,7 +99,7 @@ impl Batch {
             let mut last_offset = 0;
             for (message, flags) in chunk {
                 last_offset = batch.len();
-                append_message(&mut batch, message, *flags);
+                append_message(&mut batch, message, *flags)?;
             }
 
             // Only the last message is acknowledged, but errors are reported for every message.
@@ -114,10 +112,14 @@ impl Batch {
 }
 
 /// Serializes a message and appends it to `batch`.
-pub(super) fn append_message(batch: &mut Buffer, message: &RouteNetlinkMessage, flags: u16) {
-    batch.netlink_message(message.message_type(), flags, EARLIER_SEQUENCE, |body| {
-        let mut bytes = vec![0; message.buffer_len()];
-        message.serialize(&mut bytes);
-        body.raw(&bytes);
-    });
+pub(super) fn append_message(
+    batch: &mut Buffer,
+    message: &RouteNetlinkMessage,
+    flags: u16,
+) -> io::Result<()> {
+    let mut bytes = Vec::new();
+    message.emit(&mut bytes).map_err(io::Error::other)?;
+
+    batch.netlink_message(message.message_type(), flags, EARLIER_SEQUENCE, |body| body.raw(&bytes));
+    Ok(())
 }

@@ -1,5 +1,5 @@
-//! Lists links, addresses and neighbors. The `rtnetlink` crate is not used for this, because it
-//! returns a dump that the kernel has interrupted or failed as if it were complete.
+//! Lists links, addresses and neighbors. The `rtnetlink` crate is not used for this, because an
+//! interrupted dump must be repeated, and an object that it cannot parse must be skipped.
 
 use std::io;
 

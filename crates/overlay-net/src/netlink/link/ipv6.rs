@@ -7,10 +7,9 @@ use std::net::{IpAddr, Ipv6Addr};
 
 use ipnet::Ipv6Net;
 use netlink_packet_core::{NLM_F_ACK, NLM_F_DUMP};
-use netlink_packet_route::AddressFamily;
 use netlink_packet_route::address::{AddressAttribute, AddressMessage};
 use netlink_packet_route::neighbour::{
-    NeighbourAddress, NeighbourAttribute, NeighbourHeader, NeighbourMessage, NeighbourState,
+    NeighbourAddress, NeighbourAttribute, NeighbourMessage, NeighbourState,
 };
 use netlink_packet_route::route::{
     RouteHeader, RouteMessage, RouteProtocol, RouteScope, RouteType,
@@ -19,6 +18,7 @@ use nix::sys::socket::SockProtocol;
 use rtnetlink::{AddressMessageBuilder, RouteMessageBuilder};
 
 use super::batch::Batch;
+use super::neighbor::permanent_entry;
 use super::route::{DST_LEN_OFFSET, FAMILY_OFFSET, HEADER_LEN, TABLE_OFFSET, TYPE_OFFSET};
 use super::{IPV6_HOST_PREFIX_LEN, Links, Mac, READY_MAX_ATTEMPTS, READY_POLL_INTERVAL};
 use crate::error::{Context, NetError, Result};
@@ -53,7 +53,7 @@ impl Links {
 
     /// Deletes the route to a prefix if it exists.
     pub(crate) async fn delete_route6(&self, to: Ipv6Net) -> Result<()> {
-        let mut message = route_builder(to).scope(RouteScope::NoWhere).build();
+        let mut message = route_builder(to).scope(RouteScope::Nowhere).build();
         // Unspecified values match any route, regardless of its origin.
         message.header.protocol = RouteProtocol::Unspec;
         message.header.kind = RouteType::Unspec;
@@ -72,25 +72,15 @@ impl Links {
 
     /// Adds or replaces a permanent neighbor entry.
     pub(crate) async fn set_neighbor6(&self, link: u32, entry: Neighbor6) -> Result<()> {
-        let neighbors = self.handle.neighbours();
-        let request = neighbors.add(link, IpAddr::V6(entry.address));
-        let request = request.link_layer_address(&entry.mac).state(NeighbourState::Permanent);
-        request.replace().execute().await.context(|| format!("add neighbor {}", entry.address))
+        let message = permanent_entry(link, entry.address.into(), entry.mac).build();
+        let request = self.handle.neighbour().replace(message);
+        request.execute().await.context(|| format!("add neighbor {}", entry.address))
     }
 
     /// Deletes a permanent neighbor entry if it exists.
     pub(crate) async fn delete_neighbor6(&self, link: u32, entry: Neighbor6) -> Result<()> {
-        let mut message = NeighbourMessage::default();
-        message.header = NeighbourHeader {
-            family: AddressFamily::Inet6,
-            ifindex: link,
-            state: NeighbourState::Permanent,
-            ..NeighbourHeader::default()
-        };
-        let destination = NeighbourAddress::Inet6(entry.address);
-        message.attributes = vec![NeighbourAttribute::Destination(destination)];
-
-        let result = self.handle.neighbours().del(message).execute().await;
+        let message = permanent_entry(link, entry.address.into(), entry.mac).build();
+        let result = self.handle.neighbour().del(message).execute().await;
         match result.context(|| format!("delete neighbor {}", entry.address)) {
             Err(error) if error.is_not_found() => Ok(()),
             other => other,
@@ -125,7 +115,7 @@ impl Links {
     /// Removes an address from a link if it is assigned.
     pub(crate) async fn delete_address6(&self, link: u32, address: Ipv6Addr) -> Result<()> {
         let message = AddressMessageBuilder::<Ipv6Addr>::new()
-            .index(link)
+            .ifindex(link)
             .address(address, IPV6_HOST_PREFIX_LEN)
             .build();
         let result = self.handle.address().del(message).execute().await;
@@ -160,7 +150,7 @@ fn parse_address(message: &AddressMessage) -> Option<(u32, Ipv6Addr)> {
 }
 
 fn parse_neighbor(message: &NeighbourMessage) -> Option<(u32, Neighbor6)> {
-    if u16::from(message.header.state) & u16::from(NeighbourState::Permanent) == 0 {
+    if !message.header.state.contains(NeighbourState::Permanent) {
         return None;
     }
 

@@ -67,7 +67,7 @@ impl Links {
 
     /// Renames a link that is down.
     pub(crate) async fn rename(&self, name: &str, new_name: &str) -> Result<()> {
-        let message = LinkUnspec::new_with_index(self.index(name).await?).name(new_name).build();
+        let message = LinkUnspec::new_with_ifindex(self.index(name).await?).name(new_name).build();
         self.modify(message, || format!("rename link {name} to {new_name}")).await
     }
 

@@ -6,10 +6,9 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use netlink_packet_route::AddressFamily;
 use netlink_packet_route::neighbour::{
-    NeighbourAddress, NeighbourAttribute, NeighbourFlags, NeighbourHeader, NeighbourMessage,
-    NeighbourState,
+    NeighbourAddress, NeighbourAttribute, NeighbourFlags, NeighbourMessage, NeighbourState,
 };
-use netlink_packet_route::route::RouteType;
+use rtnetlink::NeighbourMessageBuilder;
 
 use super::{Links, Mac};
 use crate::error::{Context, Result};
@@ -26,23 +25,13 @@ pub(crate) enum Neighbor {
 impl Links {
     /// Adds or replaces a permanent entry.
     pub(crate) async fn set_neighbor(&self, link: u32, entry: Neighbor) -> Result<()> {
-        let neighbors = self.handle.neighbours();
-        let request = match entry {
-            Neighbor::Address { address, mac } => {
-                neighbors.add(link, IpAddr::V4(address)).link_layer_address(&mac)
-            }
-            Neighbor::Fdb { mac, node } => neighbors
-                .add_bridge(link, &mac)
-                .flags(NeighbourFlags::Own)
-                .destination(IpAddr::V4(node)),
-        };
-        let request = request.state(NeighbourState::Permanent).replace();
+        let request = self.handle.neighbour().replace(entry.message(link));
         request.execute().await.context(|| format!("add neighbor {entry:?}"))
     }
 
     /// Deletes a permanent entry if it exists.
     pub(crate) async fn delete_neighbor(&self, link: u32, entry: Neighbor) -> Result<()> {
-        let result = self.handle.neighbours().del(entry.message(link)).execute().await;
+        let result = self.handle.neighbour().del(entry.message(link)).execute().await;
         match result.context(|| format!("delete neighbor {entry:?}")) {
             Err(error) if error.is_not_found() => Ok(()),
             other => other,
@@ -67,33 +56,23 @@ impl Links {
 
 impl Neighbor {
     pub(super) fn message(self, link: u32) -> NeighbourMessage {
-        let mut message = NeighbourMessage::default();
-        let (family, flags, attributes) = match self {
-            Self::Address { address, .. } => (
-                AddressFamily::Inet,
-                NeighbourFlags::empty(),
-                vec![NeighbourAttribute::Destination(NeighbourAddress::Inet(address))],
-            ),
-            Self::Fdb { mac, node } => (
-                AddressFamily::Bridge,
-                NeighbourFlags::Own,
-                vec![
-                    NeighbourAttribute::LinkLayerAddress(mac.to_vec()),
-                    NeighbourAttribute::Destination(NeighbourAddress::Inet(node)),
-                ],
-            ),
+        let builder = match self {
+            Self::Address { address, mac } => permanent_entry(link, address.into(), mac),
+            Self::Fdb { mac, node } => permanent_entry(link, node.into(), mac)
+                .family(AddressFamily::Bridge)
+                .flags(NeighbourFlags::Own),
         };
-
-        message.header = NeighbourHeader {
-            family,
-            ifindex: link,
-            state: NeighbourState::Permanent,
-            flags,
-            kind: RouteType::Unspec,
-        };
-        message.attributes = attributes;
-        message
+        builder.build()
     }
+}
+
+/// Starts the message that adds or deletes a permanent entry.
+pub(super) fn permanent_entry(link: u32, destination: IpAddr, mac: Mac) -> NeighbourMessageBuilder {
+    NeighbourMessageBuilder::new()
+        .ifindex(link)
+        .destination(destination)
+        .link_layer_address(&mac)
+        .state(NeighbourState::Permanent)
 }
 
 impl fmt::Display for Neighbor {
@@ -109,7 +88,7 @@ impl fmt::Display for Neighbor {
 
 fn parse_neighbor(message: &NeighbourMessage) -> Option<(u32, Neighbor)> {
     // FDB entries have the state NOARP|PERMANENT or PERMANENT, depending on the kernel version.
-    if u16::from(message.header.state) & u16::from(NeighbourState::Permanent) == 0 {
+    if !message.header.state.contains(NeighbourState::Permanent) {
         return None;
     }
 

@@ -101,7 +101,7 @@ impl Links {
 
     /// Deletes the route to a prefix if it exists.
     pub async fn delete_route(&self, to: Ipv4Net) -> Result<()> {
-        let mut message = route_builder(to).scope(RouteScope::NoWhere).build();
+        let mut message = route_builder(to).scope(RouteScope::Nowhere).build();
         // Unspecified values match any route, regardless of its origin.
         message.header.protocol = RouteProtocol::Unspec;
         message.header.kind = RouteType::Unspec;
@@ -173,10 +173,10 @@ pub(super) fn delete_from_table(socket: &Socket, to: Ipv4Net, table: u32) -> io:
     // Unspecified values match any route, regardless of its origin.
     message.header.protocol = RouteProtocol::Unspec;
     message.header.kind = RouteType::Unspec;
-    message.header.scope = RouteScope::NoWhere;
+    message.header.scope = RouteScope::Nowhere;
 
     let mut request = Buffer::default();
-    append_message(&mut request, &RouteNetlinkMessage::DelRoute(message), NLM_F_ACK);
+    append_message(&mut request, &RouteNetlinkMessage::DelRoute(message), NLM_F_ACK)?;
     let message_offset = 0;
     request.request_ack(message_offset, LAST_SEQUENCE);
     socket.send(&request)?;

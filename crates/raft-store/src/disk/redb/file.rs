@@ -102,7 +102,7 @@ impl PreallocatedFile {
     pub(super) fn open(path: &Path, full_disk: Arc<FullDiskPolicy>) -> Result<Self, DatabaseError> {
         let mut options = OpenOptions::new();
         let file = options.read(true).write(true).create(true).truncate(false).open(path)?;
-        let backend = FileBackend::new(file.try_clone()?)?;
+        let backend = FileBackend::new(file.try_clone()?);
         let opened = Self { backend, file, path: path.to_owned(), full_disk };
         let previous_bytes = 0;
         opened.preallocate(previous_bytes);
@@ -139,36 +139,36 @@ pub(super) fn allocated_bytes(path: &Path) -> u64 {
 }
 
 impl StorageBackend for PreallocatedFile {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         self.backend.len()
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         self.backend.read(offset, out)
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         // Setting the same length would release the preallocated space to other files.
         if self.backend.len()? == len {
             return Ok(());
         }
 
         let previous_bytes = allocated_bytes(&self.path);
-        self.full_disk.retry_write(&self.path, || self.backend.set_len(len))?;
+        self.full_disk.retry_write(&self.path, || Ok(self.backend.set_len(len)?))?;
         // Truncation releases the space beyond the end of the file.
         self.preallocate(previous_bytes);
         Ok(())
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         self.backend.sync_data()
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.full_disk.retry_write(&self.path, || self.backend.write(offset, data))
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
+        Ok(self.full_disk.retry_write(&self.path, || Ok(self.backend.write(offset, data)?))?)
     }
 
-    fn close(&self) -> io::Result<()> {
+    fn close(&self) -> Result<(), BackendError> {
         self.backend.close()
     }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use parking_lot::{Mutex, MutexGuard};
 use rand::RngExt;
 use rand::rngs::StdRng;
-use redb::StorageBackend;
+use redb::{BackendError, StorageBackend};
 
 /// Sector size in bytes. Sector writes are atomic.
 const SECTOR_SIZE: usize = 512;
@@ -144,11 +144,11 @@ fn checked_size(value: u64) -> io::Result<usize> {
 }
 
 impl StorageBackend for VolatileFile {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok(self.state().current.len() as u64)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         let from = checked_size(offset)?;
         self.with_state(|state| {
             let end = from.checked_add(out.len());
@@ -159,23 +159,23 @@ impl StorageBackend for VolatileFile {
         })?
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         let length = checked_size(len)?;
-        self.with_state(|state| {
+        Ok(self.with_state(|state| {
             state.current.resize(length, 0);
             state.pending.push(Operation::SetLen(length));
-        })
+        })?)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
-        self.with_state(|state| state.pending.push(Operation::Sync))
+    fn sync_data(&self) -> Result<(), BackendError> {
+        Ok(self.with_state(|state| state.pending.push(Operation::Sync))?)
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         let offset = checked_size(offset)?;
-        self.with_state(|state| {
+        Ok(self.with_state(|state| {
             write_at(&mut state.current, offset, data);
             state.pending.push(Operation::Write(offset, data.to_vec()));
-        })
+        })?)
     }
 }

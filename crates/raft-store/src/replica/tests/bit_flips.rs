@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use openraft::EntryPayload;
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::vote::leader_id_std::CommittedLeaderId;
-use redb::StorageBackend;
+use redb::{BackendError, StorageBackend};
 use swarm_api::object::Stored;
 
 use super::memory_disk::MemoryDisk;
@@ -67,15 +67,15 @@ fn page_ranges(offset: usize, length: usize) -> impl Iterator<Item = (usize, Ran
 }
 
 impl StorageBackend for FlippedFile {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok(self.length.load(Ordering::Relaxed) as u64)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         let offset = usize::try_from(offset).unwrap();
         let end = offset.checked_add(out.len());
         if end.is_none_or(|end| end > self.length.load(Ordering::Relaxed)) {
-            return Err(io::ErrorKind::UnexpectedEof.into());
+            return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
         }
         let overlay = self.overlay.lock();
         for (page, range, pos) in page_ranges(offset, out.len()) {
@@ -85,21 +85,21 @@ impl StorageBackend for FlippedFile {
         Ok(())
     }
 
-    fn set_len(&self, length: u64) -> io::Result<()> {
+    fn set_len(&self, length: u64) -> Result<(), BackendError> {
         let length = usize::try_from(length).unwrap();
         // A corrupted file may request an arbitrary length.
         if length > 1 << 28 {
-            return Err(io::Error::other("disk is full"));
+            return Err(io::Error::other("disk is full").into());
         }
         self.length.store(length, Ordering::Relaxed);
         Ok(())
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         Ok(())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         let mut overlay = self.overlay.lock();
         for (page, range, pos) in page_ranges(usize::try_from(offset).unwrap(), data.len()) {
             let mut content = self.page(&overlay, page);

@@ -126,7 +126,7 @@ async fn write_until_killed(dir: &Path) {
         print_line(&format!("found {writer} {recovered}"));
         let store = replica.store();
         writers.spawn(async move {
-            for n in recovered + 1.. {
+            for n in recovered + 1..u64::MAX {
                 write_next(store.clone(), writer, n).await;
                 print_line(&format!("acknowledged {writer} {n}"));
             }
@@ -209,9 +209,8 @@ fn run_worker(cycles: u64, mut rng: StdRng, backend: Backend) -> u64 {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(async {
         let replica = reopen(dir.path(), backend).await;
-        for writer in 0..WRITERS {
-            let (acknowledged, recovered) =
-                (tracker.acknowledged[writer], writer_progress(&replica, writer));
+        for (writer, &acknowledged) in tracker.acknowledged.iter().enumerate() {
+            let recovered = writer_progress(&replica, writer);
             assert!(
                 recovered >= acknowledged,
                 "writer {writer}: recovered {recovered}, acknowledged {acknowledged}"

@@ -4,7 +4,7 @@ use std::io;
 
 use rand::RngExt;
 use rand::rngs::StdRng;
-use redb::StorageBackend;
+use redb::{BackendError, StorageBackend};
 
 use super::*;
 
@@ -82,11 +82,11 @@ impl MemoryDisk {
 }
 
 impl StorageBackend for MemoryDisk {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok(self.0.lock().current.len() as u64)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         let (state, from) = (self.0.lock(), usize::try_from(offset).unwrap());
         let end = from.checked_add(out.len());
         let data = end.and_then(|end| state.current.get(from..end));
@@ -94,34 +94,34 @@ impl StorageBackend for MemoryDisk {
         Ok(())
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         let length = usize::try_from(len).unwrap();
         // A corrupted file may request an arbitrary length.
         if length > 1 << 28 {
-            return Err(io::Error::other("disk is full"));
+            return Err(io::Error::other("disk is full").into());
         }
-        self.with_state(|state| {
+        Ok(self.with_state(|state| {
             state.current.resize(length, 0);
             state.pending.push(Operation::SetLen(length));
-        })
+        })?)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
-        self.with_state(|state| {
+    fn sync_data(&self) -> Result<(), BackendError> {
+        Ok(self.with_state(|state| {
             for op in std::mem::take(&mut state.pending) {
                 match op {
                     Operation::SetLen(length) => state.synced.resize(length, 0),
                     Operation::Write(offset, data) => write_at(&mut state.synced, offset, &data),
                 }
             }
-        })
+        })?)
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.with_state(|state| {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
+        Ok(self.with_state(|state| {
             let offset = usize::try_from(offset).unwrap();
             write_at(&mut state.current, offset, data);
             state.pending.push(Operation::Write(offset, data.to_vec()));
-        })
+        })?)
     }
 }

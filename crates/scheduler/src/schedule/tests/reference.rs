@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 
-use proptest::prelude::*;
 use swarm_api::id::{Id, IdBuf};
 use swarm_api::time::UnixTime;
 use swarm_api::{Node, NodeAvailability, PlacementStrategy, PublishMode, Task, TaskState};

@@ -1,6 +1,6 @@
 //! The pages for visitors without a session. `login.js` submits their forms.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use swarm_api::sign_in::MIN_PASSWORD_LEN;
 
 use crate::asset;
@@ -52,7 +52,7 @@ pub fn callback() -> String {
     form_page("Signing in", "callback", &html! { p { a href="/" { "Back to the sign-in page" } } })
 }
 
-fn form_page(title: &str, step: &str, fields: &Markup) -> String {
+fn form_page(title: &str, step: &str, fields: &Html) -> String {
     let content = html! {
         link rel="stylesheet" href=(asset::url("login.css"));
         // With the default method, a browser without scripts would put the password into the URL.

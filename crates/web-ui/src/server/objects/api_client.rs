@@ -4,7 +4,7 @@
 use std::time::{Duration, SystemTime};
 
 use axum::extract::{Form, Query};
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 use swarm_api::natural_sort::natural_cmp;
 use swarm_api::time::{to_nanos, to_proto, unix_nanos};
@@ -48,7 +48,7 @@ pub async fn list(context: Context) -> Panel {
     }))
 }
 
-fn row(client: &ApiClient, is_own: bool, is_admin: bool) -> [Markup; 6] {
+fn row(client: &ApiClient, is_own: bool, is_admin: bool) -> [Html; 6] {
     [
         html! { (client.name) @if is_own { " " span.badge.info { "you" } } },
         text(client.role().as_str()),
@@ -59,7 +59,7 @@ fn row(client: &ApiClient, is_own: bool, is_admin: bool) -> [Markup; 6] {
     ]
 }
 
-fn access(client: &ApiClient) -> Markup {
+fn access(client: &ApiClient) -> Html {
     match client.role() {
         ClientRole::Admin => text("everything"),
         ClientRole::Viewer => html! { span.muted { "nothing" } },
@@ -69,7 +69,7 @@ fn access(client: &ApiClient) -> Markup {
     }
 }
 
-fn expiry(client: &ApiClient, now: SystemTime) -> Markup {
+fn expiry(client: &ApiClient, now: SystemTime) -> Html {
     let expires_at = client.expires_at.as_ref();
     let expiry_nanos = expires_at.map_or(0, to_nanos);
     let expires_soon = expiry_nanos <= unix_nanos(now + EXPIRY_WARNING);
@@ -79,7 +79,7 @@ fn expiry(client: &ApiClient, now: SystemTime) -> Markup {
     }
 }
 
-fn revoke_button(client: &ApiClient, is_own: bool) -> Markup {
+fn revoke_button(client: &ApiClient, is_own: bool) -> Html {
     let consequence = if is_own {
         "This is your own client. You will lose access to the cluster immediately."
     } else {
@@ -90,7 +90,7 @@ fn revoke_button(client: &ApiClient, is_own: bool) -> Markup {
     ConfirmButton { verb: "Revoke", ..ConfirmButton::remove(&object, url, consequence) }.render()
 }
 
-fn create_button() -> Markup {
+fn create_button() -> Html {
     let roles = html! {
         select name="role" {
             option value="viewer" { "Viewer: read-only" }

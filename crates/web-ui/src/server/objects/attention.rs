@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 
 use axum::extract::{Extension, Path};
 use futures::future::join_all;
-use maud::{Markup, html};
+use maud::{Html, html};
 use swarm_api::gitops::short_commit;
 use swarm_api::time::UnixTime;
 use swarm_api::{Problem, StackRevision};
@@ -72,7 +72,7 @@ async fn list(client: &Client, reference: String) -> Result<Vec<Problem>, CallEr
     }
 }
 
-fn item(problem: &Problem, log_lines: &[String]) -> Markup {
+fn item(problem: &Problem, log_lines: &[String]) -> Html {
     let object = problem.object.as_ref();
     let service = object.filter(|object| object.kind == "service" && !object.id.is_empty());
     html! {
@@ -88,7 +88,7 @@ fn item(problem: &Problem, log_lines: &[String]) -> Markup {
 }
 
 /// Renders the object of a problem, with a link if it has a page.
-pub fn subject(problem: &Problem) -> Markup {
+pub fn subject(problem: &Problem) -> Html {
     // Nodes cannot report an ID, so they cannot choose the target of a link.
     let stored = problem.object.as_ref().filter(|object| !object.id.is_empty());
     match stored {
@@ -99,7 +99,7 @@ pub fn subject(problem: &Problem) -> Markup {
     }
 }
 
-fn deployments(stacks: &[StackSummary]) -> Markup {
+fn deployments(stacks: &[StackSummary]) -> Html {
     let mut latest: Vec<(&str, &StackRevision)> =
         stacks.iter().filter_map(|stack| Some((&*stack.name, stack.latest.as_ref()?))).collect();
     latest.sort_by_key(|(_, revision)| Reverse(revision.created_at.map(UnixTime::from)));
@@ -134,10 +134,10 @@ mod tests {
     fn links_stored_objects_and_escapes_log_lines() {
         let mut problem =
             Problem { object: Some(ProblemObject::named("service", "web")), ..Problem::default() };
-        assert!(!item(&problem, &[]).0.contains("href"));
+        assert!(!item(&problem, &[]).into_string().contains("href"));
 
         problem.object.as_mut().unwrap().id = "id".into();
-        let html = item(&problem, &["<script>".into()]).0;
+        let html = item(&problem, &["<script>".into()]).into_string();
         assert!(html.contains("href=\"/service/web\"") && !html.contains("<script>"), "{html}");
     }
 }

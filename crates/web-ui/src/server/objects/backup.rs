@@ -2,7 +2,7 @@
 
 use axum::extract::{Form, Path};
 use futures::future::join_all;
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 use swarm_api::{Backup, BackupTarget, id};
 use swarm_client::volume::{REPOSITORY_TIMEOUT, describe_progress};
@@ -65,7 +65,7 @@ pub async fn overview(context: Context) -> Panel {
     }))
 }
 
-fn volume_row(summary: &VolumeSummary, targets: &[BackupTarget]) -> [Markup; 7] {
+fn volume_row(summary: &VolumeSummary, targets: &[BackupTarget]) -> [Html; 7] {
     let volume = summary.volume.clone().unwrap_or_default();
     let has_unverified_dump = volume.has_unverified_dump();
     let status = volume.backup.unwrap_or_default();
@@ -92,7 +92,7 @@ fn volume_row(summary: &VolumeSummary, targets: &[BackupTarget]) -> [Markup; 7] 
     ]
 }
 
-fn target_row(target: &BackupTarget) -> [Markup; 3] {
+fn target_row(target: &BackupTarget) -> [Html; 3] {
     let snapshot = html! {
         (ago(target.last_snapshot.as_ref().and_then(|backup| backup.created_at.as_ref())))
         @if !target.snapshot_error.is_empty() { " " span.reason { (target.snapshot_error) } }
@@ -101,7 +101,7 @@ fn target_row(target: &BackupTarget) -> [Markup; 3] {
 }
 
 /// Renders the button that backs up a volume, if the volume is available and there is a target.
-pub fn create_button(summary: &VolumeSummary, targets: &[BackupTarget]) -> Markup {
+pub fn create_button(summary: &VolumeSummary, targets: &[BackupTarget]) -> Html {
     if targets.is_empty() || !summary.unavailable_reason.is_empty() {
         return html! {};
     }
@@ -165,7 +165,7 @@ async fn read_backups(
     Ok(call!(client, list_backups, request)?.backups)
 }
 
-fn backup_table(volume: &str, target: &str, backups: &[Backup]) -> Markup {
+fn backup_table(volume: &str, target: &str, backups: &[Backup]) -> Html {
     if backups.is_empty() {
         return html! { p.muted { "No backups yet." } };
     }
@@ -184,7 +184,7 @@ fn backup_table(volume: &str, target: &str, backups: &[Backup]) -> Markup {
     table(headers, rows)
 }
 
-fn restore_button(volume: &str, target: &str, backup: &Backup) -> Markup {
+fn restore_button(volume: &str, target: &str, backup: &Backup) -> Html {
     let title = format!("Restore backup {}", id::short(&backup.id));
     let url = "/backups/restore".to_owned();
     FormButton { verb: "Restore", title: &title, url, class: "danger" }.render(&html! {

@@ -1,7 +1,7 @@
 //! Adds a backup target, so that the first backup needs no command line.
 
 use axum::extract::Form;
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 use swarm_api::{BackupCredentials, BackupTarget};
 use swarm_client::call;
@@ -14,7 +14,7 @@ use crate::permissions::Permissions;
 use crate::server::error::HttpError;
 
 /// Explains how to get the first target.
-pub fn introduction(permissions: &Permissions) -> Markup {
+pub fn introduction(permissions: &Permissions) -> Html {
     html! {
         div.empty {
             h2 { "Backups are not set up" }
@@ -26,7 +26,7 @@ pub fn introduction(permissions: &Permissions) -> Markup {
 }
 
 /// Renders the button that adds a target. `class` is that of [`FormButton`].
-pub fn create_button(class: &str) -> Markup {
+pub fn create_button(class: &str) -> Html {
     let location_hint =
         "s3:HOST/BUCKET, or a directory that all nodes mount, such as /mnt/backups.";
     let password_hint = "Encrypts the backups. Keep a copy outside the cluster: if the cluster is \

@@ -1,7 +1,7 @@
 //! Certificates of HTTP routes.
 
 use axum::extract::Query;
-use maud::{Markup, html};
+use maud::{Html, html};
 use swarm_api::object::Stored;
 use swarm_api::{Certificate, CertificateIssuer, CertificateState, CertificateStatus, HttpRoute};
 use swarm_client::call;
@@ -36,10 +36,10 @@ pub async fn list(context: Context) -> Panel {
     Ok(fragment_response(table(headers, rows)))
 }
 
-fn row(summary: CertificateSummary, is_admin: bool) -> [Markup; 7] {
+fn row(summary: CertificateSummary, is_admin: bool) -> [Html; 7] {
     let certificate = summary.certificate.unwrap_or_default();
     let status = summary.status.unwrap_or_default();
-    let services: Vec<Markup> = summary.services.iter().map(|name| link("service", name)).collect();
+    let services: Vec<Html> = summary.services.iter().map(|name| link("service", name)).collect();
     let is_renewable = certificate.issuer() != CertificateIssuer::Secret
         && status.state() != CertificateState::Unused;
 
@@ -58,7 +58,7 @@ fn row(summary: CertificateSummary, is_admin: bool) -> [Markup; 7] {
     ]
 }
 
-fn state(status: &CertificateStatus) -> Markup {
+fn state(status: &CertificateStatus) -> Html {
     let class = match status.state() {
         CertificateState::Valid | CertificateState::Renewing => "success",
         CertificateState::Pending | CertificateState::Expiring => "warning",
@@ -69,12 +69,12 @@ fn state(status: &CertificateStatus) -> Markup {
 }
 
 /// Renders the state of a route's certificate, with a link to its row.
-pub fn state_link(route: &HttpRoute, status: &CertificateStatus) -> Markup {
+pub fn state_link(route: &HttpRoute, status: &CertificateStatus) -> Html {
     let url = api_path(&["certificates"], &[("q", swarm_api::certificate::name(&route.host))]);
     html! { a href=(url) { (state(status)) " " (status.issuer().label()) } }
 }
 
-fn last_error(certificate: &Certificate) -> Markup {
+fn last_error(certificate: &Certificate) -> Html {
     let Some(failure) = &certificate.failure else { return html! {} };
     html! {
         span.danger { (failure.message) }
@@ -85,7 +85,7 @@ fn last_error(certificate: &Certificate) -> Markup {
     }
 }
 
-fn renew_button(certificate: &Certificate) -> Markup {
+fn renew_button(certificate: &Certificate) -> Html {
     ConfirmButton {
         verb: "Renew",
         object: &format!("certificate {}", certificate.name()),

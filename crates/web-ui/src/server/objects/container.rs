@@ -2,7 +2,7 @@
 //! details for other users.
 
 use axum::extract::{Path, Query};
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 use swarm_api::natural_sort::natural_cmp;
 use swarm_api::{Node, id};
@@ -50,7 +50,7 @@ pub async fn list(context: Context, Query(target): Query<Target>) -> Panel {
     }))
 }
 
-fn row(node: &Node, container: &ContainerSummary, is_admin: bool) -> [Markup; 6] {
+fn row(node: &Node, container: &ContainerSummary, is_admin: bool) -> [Html; 6] {
     let ContainerSummary { id, state, .. } = container;
     let controls = Controls { node, id, name: container.name(), state };
     [
@@ -63,7 +63,7 @@ fn row(node: &Node, container: &ContainerSummary, is_admin: bool) -> [Markup; 6]
     ]
 }
 
-fn state_badge(state: &str) -> Markup {
+fn state_badge(state: &str) -> Html {
     let class = match state {
         "running" => "success",
         "paused" | "restarting" => "warning",
@@ -83,7 +83,7 @@ struct Controls<'a> {
 
 impl Controls<'_> {
     /// Renders the buttons. `next` is the page to open after a removal.
-    fn render(&self, next: Option<&str>) -> Markup {
+    fn render(&self, next: Option<&str>) -> Html {
         let object = format!("container {} on {}", self.name, self.node.hostname());
         let remove = ConfirmButton {
             next,
@@ -154,7 +154,7 @@ pub async fn details(context: Context, Path((node_id, name)): Path<(String, Stri
     }))
 }
 
-fn overview(node: &Node, container: &ContainerInspect) -> Markup {
+fn overview(node: &Node, container: &ContainerInspect) -> Html {
     let state = &container.state;
     let command = [std::slice::from_ref(&container.path), &container.args[..]].concat().join(" ");
     let image = api_path(&["image", &container.image], &[]);
@@ -188,11 +188,11 @@ fn overview(node: &Node, container: &ContainerInspect) -> Markup {
     }
 }
 
-fn ago_rfc3339(time: &str) -> Markup {
+fn ago_rfc3339(time: &str) -> Html {
     ago_unix(parse(time).map_or(0, |time| time.seconds))
 }
 
-fn networks(container: &ContainerInspect) -> Markup {
+fn networks(container: &ContainerInspect) -> Html {
     let networks = &container.network_settings.networks;
     let rows = networks.iter().map(|(name, endpoint)| {
         [text(name), text(&endpoint.ip_address), text(&endpoint.global_ipv6_address)]
@@ -204,7 +204,7 @@ fn networks(container: &ContainerInspect) -> Markup {
     }
 }
 
-fn mount_row(mount: &MountPoint) -> [Markup; 4] {
+fn mount_row(mount: &MountPoint) -> [Html; 4] {
     [
         text(&mount.destination),
         text(&mount.kind),

@@ -7,7 +7,7 @@ use axum::extract::FromRequestParts;
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 use axum::response::Html;
-use maud::{Markup, html};
+use maud::html;
 use parking_lot::RwLockReadGuard;
 use serde::Deserialize;
 use swarm_api::Node;
@@ -161,7 +161,7 @@ impl<T> NodeResults<T> {
     }
 
     /// Renders a warning about the nodes whose objects are missing from the page.
-    pub fn failure_notice(&self) -> Markup {
+    pub fn failure_notice(&self) -> maud::Html {
         html! {
             @if !self.failures.is_empty() {
                 p.notice.warning {

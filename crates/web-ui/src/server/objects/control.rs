@@ -1,6 +1,6 @@
 //! Action buttons and the forms that they open.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use swarm_api::Annotations;
 use swarm_api::stack::{NAMESPACE_LABEL, strip_prefix};
 use swarm_client::engine::api_path;
@@ -33,7 +33,7 @@ impl<'a> ConfirmButton<'a> {
     }
 
     /// Renders the button.
-    pub fn render(&self) -> Markup {
+    pub fn render(&self) -> Html {
         let title = format!("{} {}", self.verb, self.object);
         html! {
             button.danger[self.is_destructive] type="button" data-post=(self.url) data-title=(title)
@@ -55,7 +55,7 @@ pub struct FormButton<'a> {
 
 impl FormButton<'_> {
     /// Renders the button, followed by the hidden form that the script copies into the dialog.
-    pub fn render(&self, fields: &Markup) -> Markup {
+    pub fn render(&self, fields: &Html) -> Html {
         let submit_class = if self.class.is_empty() { "primary" } else { self.class };
         html! {
             button class=(self.class) type="button" data-form { (self.verb) "…" }
@@ -73,28 +73,28 @@ impl FormButton<'_> {
 }
 
 /// Renders a labeled form control.
-pub fn field(label: &str, hint: &str, control: &Markup) -> Markup {
+pub fn field(label: &str, hint: &str, control: &Html) -> Html {
     html! { label.stacked { span { (label) } (control) @if !hint.is_empty() { small { (hint) } } } }
 }
 
 /// Renders a text field that must be filled in.
-pub fn required_field(label: &str, name: &str, hint: &str) -> Markup {
+pub fn required_field(label: &str, name: &str, hint: &str) -> Html {
     field(label, hint, &html! { input name=(name) required spellcheck="false"; })
 }
 
 /// Renders a text field that may be empty.
-pub fn optional_field(label: &str, name: &str, hint: &str) -> Markup {
+pub fn optional_field(label: &str, name: &str, hint: &str) -> Html {
     field(label, hint, &html! { input name=(name) spellcheck="false"; })
 }
 
 /// Renders a checkbox that submits `true`.
-pub fn checkbox(label: &str, name: &str) -> Markup {
+pub fn checkbox(label: &str, name: &str) -> Html {
     html! { label { input type="checkbox" name=(name) value="true"; " " (label) } }
 }
 
 /// Renders the name field of a new object. An operator of specific stacks must also select the
 /// stack.
-pub fn name_fields(permissions: &Permissions) -> Markup {
+pub fn name_fields(permissions: &Permissions) -> Html {
     let stacks = permissions.stacks();
     let Some(first) = stacks.first() else { return required_field("Name", "name", "") };
     let select = html! { select name="stack" { @for stack in stacks { option { (stack) } } } };
@@ -103,7 +103,7 @@ pub fn name_fields(permissions: &Permissions) -> Markup {
 }
 
 /// Renders an option for each node, after one for all nodes.
-pub fn node_options(cluster: &ClusterState, selected_id: &str) -> Markup {
+pub fn node_options(cluster: &ClusterState, selected_id: &str) -> Html {
     html! {
         option value="" { "All nodes" }
         @for node in cluster.sorted_nodes() {
@@ -113,7 +113,7 @@ pub fn node_options(cluster: &ClusterState, selected_id: &str) -> Markup {
 }
 
 /// Renders the selector that limits a list to one node.
-pub fn node_filter(cluster: &ClusterState, selected_id: &str) -> Markup {
+pub fn node_filter(cluster: &ClusterState, selected_id: &str) -> Html {
     html! {
         select aria-label="Show node" data-node-filter { (node_options(cluster, selected_id)) }
     }

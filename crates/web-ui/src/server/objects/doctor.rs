@@ -3,7 +3,7 @@
 use std::time::SystemTime;
 
 use axum::extract::Extension;
-use maud::{Markup, html};
+use maud::{Html, html};
 use swarm_api::Problem;
 use swarm_api::time::timestamp;
 use swarm_client::doctor::{Diagnosis, TaskErrors, format_counts};
@@ -25,8 +25,8 @@ pub async fn run(Extension(user): Extension<User>) -> Panel {
     }
 }
 
-fn render(Diagnosis { report, notes }: &Diagnosis, now: SystemTime) -> Markup {
-    let mut problems: Vec<Markup> =
+fn render(Diagnosis { report, notes }: &Diagnosis, now: SystemTime) -> Html {
+    let mut problems: Vec<Html> =
         report.problems.iter().map(|problem| render_problem("cluster", problem)).collect();
     for node in &report.nodes {
         problems
@@ -51,12 +51,12 @@ fn render(Diagnosis { report, notes }: &Diagnosis, now: SystemTime) -> Markup {
 }
 
 /// Renders a section with a list, unless `items` is empty.
-fn findings(title: &str, items: &[String]) -> Markup {
+fn findings(title: &str, items: &[String]) -> Html {
     let content = html! { ul.findings { @for item in items { li { (item) } } } };
     html! { @if !items.is_empty() { (section(title, &content)) } }
 }
 
-fn render_problem(place: &str, problem: &Problem) -> Markup {
+fn render_problem(place: &str, problem: &Problem) -> Html {
     html! {
         li.problem {
             p { b { (super::attention::subject(problem)) } " " span.badge.muted { (place) } }
@@ -70,7 +70,7 @@ fn render_problem(place: &str, problem: &Problem) -> Markup {
     }
 }
 
-fn node_row(node: &NodeDiagnosis) -> [Markup; 4] {
+fn node_row(node: &NodeDiagnosis) -> [Html; 4] {
     [
         html! { a href=(api_path(&["node", &node.node_id], &[])) { (node.hostname) } },
         match node.problems.len() {
@@ -89,10 +89,12 @@ mod tests {
     #[test]
     fn shows_escaped_problems_with_remedies() {
         let mut diagnosis = Diagnosis::default();
-        assert!(render(&diagnosis, SystemTime::UNIX_EPOCH).0.contains("No problems found"));
+        assert!(
+            render(&diagnosis, SystemTime::UNIX_EPOCH).into_string().contains("No problems found")
+        );
         let problems = vec![Problem { remedy: "<restart>".into(), ..Problem::default() }];
         diagnosis.report.nodes.push(NodeDiagnosis { problems, ..NodeDiagnosis::default() });
-        let html = render(&diagnosis, SystemTime::UNIX_EPOCH).0;
+        let html = render(&diagnosis, SystemTime::UNIX_EPOCH).into_string();
         assert!(html.contains("1 problem found") && html.contains("&lt;restart&gt;"), "{html}");
     }
 }

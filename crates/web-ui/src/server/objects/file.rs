@@ -8,7 +8,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use axum::extract::Path;
-use maud::{Markup, html};
+use maud::{Html, html};
 use swarm_api::natural_sort::natural_cmp;
 use swarm_api::stack;
 use swarm_docker_types::display::capitalize;
@@ -79,13 +79,13 @@ impl<'a> History<'a> {
         self.versions.iter().flat_map(|(_, uses)| uses).map(|(service, _)| *service).collect()
     }
 
-    fn stack_link(&self) -> Markup {
+    fn stack_link(&self) -> Html {
         let stack = stack::namespace(Some(&self.current().annotations));
         html! { @if !stack.is_empty() { (link("stack", stack)) } }
     }
 
     /// Renders the buttons that the user may use. `content` is the initial text of an update.
-    fn buttons<K: Kind>(&self, permissions: &Permissions, content: Option<&str>) -> Markup {
+    fn buttons<K: Kind>(&self, permissions: &Permissions, content: Option<&str>) -> Html {
         let current = self.current();
         let services = self.services();
         if !permissions.may_change_object(Some(&current.annotations)) {
@@ -110,11 +110,11 @@ impl<'a> History<'a> {
     }
 }
 
-fn service_links<'a>(services: impl IntoIterator<Item = &'a str>) -> Markup {
+fn service_links<'a>(services: impl IntoIterator<Item = &'a str>) -> Html {
     used_by(&Vec::from_iter(services.into_iter().map(|name| link("service", name))))
 }
 
-fn size(file: &File) -> Markup {
+fn size(file: &File) -> Html {
     html! { @if let Some(data) = &file.data { (format_size(data.len() as u64)) } }
 }
 
@@ -186,7 +186,7 @@ pub async fn details<K: Kind>(context: Context, Path(name): Path<String>) -> Pan
     }))
 }
 
-fn use_table<K: Kind>(history: &History<'_>) -> Markup {
+fn use_table<K: Kind>(history: &History<'_>) -> Html {
     let mut uses: Vec<&Use<'_>> = history.versions.iter().flat_map(|(_, uses)| uses).collect();
     if uses.is_empty() {
         let command = format!("swarmctl service update --{}-add {} SERVICE", K::NOUN, history.name);
@@ -198,7 +198,7 @@ fn use_table<K: Kind>(history: &History<'_>) -> Markup {
     section("Used by", &table(["Service", "Delivered as"], rows))
 }
 
-fn version_table<K: Kind>(history: &History<'_>) -> Markup {
+fn version_table<K: Kind>(history: &History<'_>) -> Html {
     let rows = history.versions.iter().map(|(file, uses)| {
         let is_current = file.id == history.current().id;
         [

@@ -4,7 +4,7 @@
 use axum::extract::{Extension, MatchedPath, Query, RawPathParams, State};
 use axum::http::{HeaderMap, Uri};
 use axum::response::Response;
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 use swarm_client::engine::api_path;
 use swarm_docker_types::display::capitalize;
@@ -139,7 +139,7 @@ fn assets(noun: &str, has_streams: bool) -> (&'static [&'static str], &'static [
 }
 
 /// Renders the panels that are slower than the main panel, or that are streamed.
-fn extra_panels(noun: &str, params: &[&str], has_streams: bool) -> Markup {
+fn extra_panels(noun: &str, params: &[&str], has_streams: bool) -> Html {
     let path = |prefix: &[&str]| api_path(&[prefix, params].concat(), &[]);
     match noun {
         "networks" => html! {

@@ -6,7 +6,7 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
 use axum::extract::{Path, Query};
-use maud::{Markup, html};
+use maud::{Html, html};
 use swarm_api::Node;
 use swarm_api::natural_sort::natural_cmp;
 use swarm_client::engine::{Engine, EngineError, api_path};
@@ -111,7 +111,7 @@ pub fn group(inventories: &[(Node, Inventory)]) -> Vec<Image<'_>> {
 
 impl Image<'_> {
     /// Renders a link to the image's page.
-    pub fn link(&self) -> Markup {
+    pub fn link(&self) -> Html {
         let names = Vec::from_iter(self.names.iter().copied()).join(", ");
         html! {
             a href=(api_path(&["image", &self.summary.id], &[])) {
@@ -121,12 +121,12 @@ impl Image<'_> {
     }
 
     /// Renders links to the nodes that store the image.
-    pub fn node_links(&self) -> Markup {
+    pub fn node_links(&self) -> Html {
         link_list(&Vec::from_iter(self.replicas.iter().map(|replica| node_link(replica.node))))
     }
 }
 
-fn users(replicas: &[Replica<'_>]) -> Markup {
+fn users(replicas: &[Replica<'_>]) -> Html {
     let mut services = BTreeSet::new();
     let mut links = Vec::new();
 
@@ -173,7 +173,7 @@ pub async fn list(context: Context, Query(target): Query<Target>) -> Panel {
     }))
 }
 
-fn remove_button(replica: &Replica<'_>, is_admin: bool) -> Markup {
+fn remove_button(replica: &Replica<'_>, is_admin: bool) -> Html {
     if !is_admin || !replica.containers.is_empty() {
         return html! {};
     }
@@ -240,9 +240,13 @@ mod tests {
             (Node::default(), Inventory { images: second, containers }),
         ];
         let [redis, unnamed] = &group(&inventories)[..] else { panic!("expected two images") };
-        assert!(redis.link().0.contains("redis:7, redis:latest") && unnamed.names.is_empty());
-        assert!(users(&redis.replicas).0.contains("&lt;db&gt;"));
-        let is_removable = |replica: &Replica<'_>| !remove_button(replica, true).0.is_empty();
+        assert!(
+            redis.link().into_string().contains("redis:7, redis:latest")
+                && unnamed.names.is_empty()
+        );
+        assert!(users(&redis.replicas).into_string().contains("&lt;db&gt;"));
+        let is_removable =
+            |replica: &Replica<'_>| !remove_button(replica, true).into_string().is_empty();
         assert!(is_removable(&redis.replicas[0]) && !is_removable(&redis.replicas[1]));
     }
 }

@@ -2,7 +2,7 @@
 //! the nodes.
 
 use axum::extract::{Form, Path, Query};
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 use swarm_api::driver::Driver;
 use swarm_api::name::is_predefined_network;
@@ -57,10 +57,9 @@ pub async fn list(context: Context) -> Panel {
     }))
 }
 
-fn row(cluster: &ClusterState, network: &Network, permissions: &Permissions) -> [Markup; 6] {
+fn row(cluster: &ClusterState, network: &Network, permissions: &Permissions) -> [Html; 6] {
     let services = services(cluster, network);
-    let links: Vec<Markup> =
-        services.iter().map(|service| link("service", service.name())).collect();
+    let links: Vec<Html> = services.iter().map(|service| link("service", service.name())).collect();
 
     [
         link("network", network.name()),
@@ -108,7 +107,7 @@ fn remove_button(
     permissions: &Permissions,
     services: &[&Service],
     next: Option<&str>,
-) -> Markup {
+) -> Html {
     let Some(spec) = &network.spec else { return html! {} };
     let is_allowed = permissions.may_change_object(spec.annotations.as_ref())
         && (permissions.is_admin() || permission::restricted_network_setting(spec).is_none());
@@ -122,7 +121,7 @@ fn remove_button(
     ConfirmButton { next, ..button }.render()
 }
 
-fn create_button(permissions: &Permissions) -> Markup {
+fn create_button(permissions: &Permissions) -> Html {
     let title = "Create an overlay network";
     let url = "/networks/create".to_owned();
     FormButton { verb: "Create network", title, url, class: "primary" }.render(&html! {
@@ -174,7 +173,7 @@ pub async fn details(context: Context, Path(name): Path<String>) -> Panel {
     }))
 }
 
-fn service_table(cluster: &ClusterState, network: &Network, services: &[&Service]) -> Markup {
+fn service_table(cluster: &ClusterState, network: &Network, services: &[&Service]) -> Html {
     let tasks = cluster.tasks_by_service();
     let rows = services.iter().map(|service| {
         let tasks = tasks.get(service.id.as_str()).map_or(&[][..], Vec::as_slice);
@@ -183,7 +182,7 @@ fn service_table(cluster: &ClusterState, network: &Network, services: &[&Service
     table(["Service", "Aliases", "Virtual IP", "Task addresses"], rows)
 }
 
-fn service_row(network: &Network, service: &Service, tasks: &[&Task]) -> [Markup; 4] {
+fn service_row(network: &Network, service: &Service, tasks: &[&Task]) -> [Html; 4] {
     let attachments =
         service.networks().iter().filter(|attachment| attachment.target == network.id);
     let aliases: Vec<String> =
@@ -232,7 +231,7 @@ pub async fn list_local(context: Context) -> Panel {
     Ok(fragment_response(section("Local networks", &content)))
 }
 
-fn local_row(node: &Node, network: &NetworkInspect, permissions: &Permissions) -> [Markup; 5] {
+fn local_row(node: &Node, network: &NetworkInspect, permissions: &Permissions) -> [Html; 5] {
     let subnets = network.ipam.config.iter().flatten().map(|config| config.subnet.as_str());
     let object = format!("network {} on {}", network.name, node.hostname());
     let url = action_url(["networks", "remove"], &network.id, &node.id);

@@ -2,7 +2,7 @@
 //! admins.
 
 use axum::extract::{Form, Query};
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 use swarm_api::object::Stored;
 use swarm_api::{EventType, NotificationFormat, NotificationTarget, WebhookEndpoint};
@@ -38,7 +38,7 @@ pub async fn list(context: Context) -> Panel {
     }))
 }
 
-fn row(target: &NotificationTarget) -> [Markup; 6] {
+fn row(target: &NotificationTarget) -> [Html; 6] {
     let events: Vec<&str> = target.events().map(EventType::name).collect();
     let object = format!("target {}", target.name());
     let test_url = action_url(["notifications", "test"], &target.id, "");
@@ -65,7 +65,7 @@ fn row(target: &NotificationTarget) -> [Markup; 6] {
     ]
 }
 
-fn create_button() -> Markup {
+fn create_button() -> Html {
     let formats = html! {
         select name="format" {
             @for format in NotificationFormat::ALL {

@@ -1,7 +1,7 @@
 //! The images in the cluster registry, its retention rules and its garbage collection.
 
 use axum::extract::Query;
-use maud::{Markup, html};
+use maud::{Html, html};
 use swarm_api::time::to_std;
 use swarm_api::{RegistryCache, RegistryImage, RegistryRetention, RetentionRule, duration};
 use swarm_client::call;
@@ -61,14 +61,14 @@ pub async fn overview(context: Context) -> Panel {
     }))
 }
 
-fn cache_section(caches: &[RegistryCache]) -> Markup {
+fn cache_section(caches: &[RegistryCache]) -> Html {
     let rows =
         caches.iter().map(|cache| [text(&cache.upstream), text(&cache.url), text(&cache.service)]);
     let list = table(["Registry", "URL", "Service"], rows);
     html! { @if !caches.is_empty() { (section("Pull-through caches", &list)) } }
 }
 
-fn summary(host: &str, stored_bytes: u64, retention: &RegistryRetention) -> Markup {
+fn summary(host: &str, stored_bytes: u64, retention: &RegistryRetention) -> Html {
     let schedule = retention.period().map(|period| format!("every {}", duration::format(period)));
     let last = html! {
         @if let Some(last) = &retention.last_collection {
@@ -86,7 +86,7 @@ fn summary(host: &str, stored_bytes: u64, retention: &RegistryRetention) -> Mark
     ])
 }
 
-fn image_row(image: &RegistryImage, is_admin: bool) -> [Markup; 7] {
+fn image_row(image: &RegistryImage, is_admin: bool) -> [Html; 7] {
     let name = image.name.clone().unwrap_or_default();
     let label =
         format!("{}:{}", name.repository, if name.tag.is_empty() { "<none>" } else { &name.tag });
@@ -95,7 +95,7 @@ fn image_row(image: &RegistryImage, is_admin: bool) -> [Markup; 7] {
     // With the digest, the request fails if the tag has moved since the page was rendered.
     let url = action_url(["registry", "remove"], &name.to_string(), "");
     let consequence = "Without another tag, the image and its signatures are deleted.";
-    let users: Vec<Markup> = image.users.iter().map(|user| text(user)).collect();
+    let users: Vec<Html> = image.users.iter().map(|user| text(user)).collect();
 
     [
         text(&label),
@@ -112,7 +112,7 @@ fn image_row(image: &RegistryImage, is_admin: bool) -> [Markup; 7] {
     ]
 }
 
-fn rule_row(rule: &RetentionRule) -> [Markup; 4] {
+fn rule_row(rule: &RetentionRule) -> [Html; 4] {
     [
         text(&rule.prefix),
         html! { @if rule.keep_last > 0 { (rule.keep_last) } },
@@ -121,7 +121,7 @@ fn rule_row(rule: &RetentionRule) -> [Markup; 4] {
     ]
 }
 
-fn collect_button() -> Markup {
+fn collect_button() -> Html {
     let consequence = "Deletes the expired and untagged images that are not in use.";
     let button = ConfirmButton::remove("registry", "/registry/prune".to_owned(), consequence);
     ConfirmButton { verb: "Prune", ..button }.render()

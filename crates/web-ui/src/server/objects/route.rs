@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use axum::extract::Path;
-use maud::{Markup, html};
+use maud::{Html, html};
 use swarm_api::route::effective_routes;
 use swarm_api::{BackendProtocol, CertificateStatus, HttpRoute, RouteScheme, Service};
 use swarm_client::call;
@@ -63,7 +63,7 @@ pub async fn of_stack(context: Context, Path(name): Path<String>) -> Panel {
     Ok(optional_section(content))
 }
 
-fn optional_section(content: Option<Markup>) -> axum::response::Html<String> {
+fn optional_section(content: Option<Html>) -> axum::response::Html<String> {
     fragment_response(html! { @if let Some(content) = content { (section("Routes", &content)) } })
 }
 
@@ -71,7 +71,7 @@ fn optional_section(content: Option<Markup>) -> axum::response::Html<String> {
 async fn load(
     context: &Context,
     is_selected: impl Fn(&Service) -> bool,
-) -> Result<Option<Markup>, HttpError> {
+) -> Result<Option<Html>, HttpError> {
     let service_ids: Vec<String> =
         select(&context.cluster(), &is_selected).iter().map(|service| service.id.clone()).collect();
     if service_ids.is_empty() {
@@ -111,7 +111,7 @@ fn label_warnings(service: &Service) -> &[String] {
     service.label_routes.as_ref().map_or(&[], |labels| &labels.warnings)
 }
 
-fn render(cluster: &ClusterState, services: &[&Service], status: &LiveStatus) -> Markup {
+fn render(cluster: &ClusterState, services: &[&Service], status: &LiveStatus) -> Html {
     let mut routes: Vec<(&HttpRoute, &Service)> = Vec::new();
     for &service in services {
         routes.extend(effective_routes(service).iter().map(|route| (route, service)));
@@ -130,7 +130,7 @@ fn row(
     service: &Service,
     route: &HttpRoute,
     status: &LiveStatus,
-) -> [Markup; 9] {
+) -> [Html; 9] {
     let summary = ServiceSummary::new(cluster, service, &[]);
     let has_certificate = swarm_api::certificate::is_required(route);
     let certificate = if has_certificate { status.certificates.get(&route.host) } else { None };
@@ -173,14 +173,14 @@ fn served_as(route: &HttpRoute) -> &'static str {
     }
 }
 
-fn requests(rate: &TrafficRate) -> Markup {
+fn requests(rate: &TrafficRate) -> Html {
     html! {
         (format!("{:.1}/s", rate.requests_per_second))
         @if rate.active > 0 { " " span.muted { (rate.active) " open" } }
     }
 }
 
-fn errors(rate: &TrafficRate) -> Markup {
+fn errors(rate: &TrafficRate) -> Html {
     if rate.errors_per_second <= 0.0 {
         return html! { span.muted { "none" } };
     }

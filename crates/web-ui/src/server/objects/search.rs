@@ -2,7 +2,7 @@
 //! does not delay the rest.
 
 use axum::extract::Query;
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 use swarm_api::object::{Stored, TASK_LABEL};
 use swarm_api::route::effective_routes;
@@ -35,7 +35,7 @@ struct Matches {
     /// Search text in lower case.
     text: String,
     /// Whether the name differs from the text, and the row of each match.
-    rows: Vec<(bool, [Markup; 3])>,
+    rows: Vec<(bool, [Html; 3])>,
 }
 
 impl Matches {
@@ -45,7 +45,7 @@ impl Matches {
 
     /// Adds an object if one of `names` contains the text or `id` starts with it. `row` renders its
     /// link and its details.
-    fn add(&mut self, kind: &str, names: &[&str], id: &str, row: impl FnOnce() -> [Markup; 2]) {
+    fn add(&mut self, kind: &str, names: &[&str], id: &str, row: impl FnOnce() -> [Html; 2]) {
         let names: Vec<String> = names.iter().map(|name| name.to_lowercase()).collect();
         let id = id.strip_prefix("sha256:").unwrap_or(id);
         let has_id = self.text.len() >= MIN_ID_PREFIX && id.starts_with(&self.text);
@@ -57,9 +57,9 @@ impl Matches {
     }
 
     /// Renders the matches, with exact matches first.
-    fn render(mut self, title: &str, notice: &Markup) -> Markup {
+    fn render(mut self, title: &str, notice: &Html) -> Html {
         self.rows.sort_by_key(|(is_partial, _)| *is_partial);
-        let rows: Vec<[Markup; 3]> = self.rows.into_iter().map(|(_, row)| row).collect();
+        let rows: Vec<[Html; 3]> = self.rows.into_iter().map(|(_, row)| row).collect();
         let content = html! {
             (notice)
             @if rows.is_empty() { p.muted { "No matches." } }
@@ -176,7 +176,7 @@ mod tests {
             for (name, id) in [("shop_Web", "abcd1"), ("web", "sha256:ef012"), ("db", "web99")] {
                 matches.add("service", &[name], id, || [html! { "[" (name) "]" }, text("")]);
             }
-            let html = matches.render("", &text("")).0;
+            let html = matches.render("", &text("")).into_string();
             let names = html.split('[').filter_map(|part| Some(part.split_once(']')?.0));
             names.collect::<Vec<_>>().join(" ")
         };

@@ -1,7 +1,7 @@
 //! Summary of a service's spec: its resources, the objects that it uses, and its hooks.
 
 use axum::extract::Path;
-use maud::{Markup, html};
+use maud::{Html, html};
 use swarm_api::mount::Type;
 use swarm_api::{
     ContainerSpec, GpuRequest, Hook, Mount, NetworkAttachmentConfig, Resources, ServiceSpec, size,
@@ -24,7 +24,7 @@ pub async fn summary(context: Context, Path(service): Path<String>) -> Panel {
     Ok(fragment_response(render(&context.cluster(), &spec)))
 }
 
-fn render(cluster: &ClusterState, spec: &ServiceSpec) -> Markup {
+fn render(cluster: &ClusterState, spec: &ServiceSpec) -> Html {
     let Some(container) = spec.container() else { return html! {} };
 
     let resources = spec.task.as_ref().and_then(|task| task.resources.clone()).unwrap_or_default();
@@ -77,7 +77,7 @@ fn describe_gpus(request: &GpuRequest) -> String {
 }
 
 /// Returns a row for each network, mount, secret, config and dependency.
-fn uses(cluster: &ClusterState, spec: &ServiceSpec, container: &ContainerSpec) -> Vec<[Markup; 3]> {
+fn uses(cluster: &ClusterState, spec: &ServiceSpec, container: &ContainerSpec) -> Vec<[Html; 3]> {
     let mut rows: Vec<_> =
         spec.networks().iter().map(|attachment| network_row(cluster, attachment)).collect();
     rows.extend(container.mounts.iter().map(mount_row));
@@ -103,7 +103,7 @@ fn uses(cluster: &ClusterState, spec: &ServiceSpec, container: &ContainerSpec) -
     rows
 }
 
-fn network_row(cluster: &ClusterState, attachment: &NetworkAttachmentConfig) -> [Markup; 3] {
+fn network_row(cluster: &ClusterState, attachment: &NetworkAttachmentConfig) -> [Html; 3] {
     let NetworkAttachmentConfig { target, ipv4_address, ipv6_address, .. } = attachment;
     let name = match cluster.networks.get(target) {
         Some(network) => link("network", network.spec_name()),
@@ -112,7 +112,7 @@ fn network_row(cluster: &ClusterState, attachment: &NetworkAttachmentConfig) -> 
     [name, text("network"), text(format!("{ipv4_address} {ipv6_address}").trim())]
 }
 
-fn mount_row(mount: &Mount) -> [Markup; 3] {
+fn mount_row(mount: &Mount) -> [Html; 3] {
     let kind = mount.r#type();
     // A template is expanded for each task, so it names no single volume.
     let is_volume = kind == Type::Volume && swarm_api::name::validate_volume(&mount.source).is_ok();
@@ -132,13 +132,13 @@ fn mount_row(mount: &Mount) -> [Markup; 3] {
     ]
 }
 
-fn hook_rows(container: &ContainerSpec) -> Vec<[Markup; 3]> {
+fn hook_rows(container: &ContainerSpec) -> Vec<[Html; 3]> {
     let post_start = container.post_start.iter().map(|hook| hook_row("after start", hook));
     let pre_stop = container.pre_stop.iter().map(|hook| hook_row("before stop", hook));
     post_start.chain(pre_stop).collect()
 }
 
-fn hook_row(stage: &str, hook: &Hook) -> [Markup; 3] {
+fn hook_row(stage: &str, hook: &Hook) -> [Html; 3] {
     let user = html! { (hook.user) @if hook.privileged { " " span.warning { "privileged" } } };
     [text(stage), html! { code { (hook.command.join(" ")) } }, user]
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use axum::http::StatusCode;
-use maud::{Markup, html};
+use maud::{Html, html};
 use prost_types::Timestamp;
 use swarm_api::object::Stored;
 use swarm_api::{Node, id, stack};
@@ -22,14 +22,14 @@ pub const ACTIONS: &str = "Actions";
 /// Renders a table whose first column names the rows. Columns without content are omitted.
 pub fn table<const N: usize>(
     headers: [&str; N],
-    rows: impl IntoIterator<Item = [Markup; N]>,
-) -> Markup {
-    let mut rows: Vec<[Markup; N]> = rows.into_iter().take(MAX_ROWS + 1).collect();
+    rows: impl IntoIterator<Item = [Html; N]>,
+) -> Html {
+    let mut rows: Vec<[Html; N]> = rows.into_iter().take(MAX_ROWS + 1).collect();
     let is_truncated = rows.len() > MAX_ROWS;
     rows.truncate(MAX_ROWS);
 
     let columns: Vec<usize> =
-        (1..N).filter(|&column| rows.iter().any(|row| !row[column].0.is_empty())).collect();
+        (1..N).filter(|&column| rows.iter().any(|row| !is_empty(&row[column]))).collect();
 
     html! {
         table.objects {
@@ -50,7 +50,7 @@ pub fn table<const N: usize>(
     }
 }
 
-fn cell(header: &str, content: &Markup) -> Markup {
+fn cell(header: &str, content: &Html) -> Html {
     html! {
         @if header == ACTIONS { td.row-actions { (content) } }
         @else { td data-label=(header) { (content) } }
@@ -58,67 +58,67 @@ fn cell(header: &str, content: &Markup) -> Markup {
 }
 
 /// Renders a titled section.
-pub fn section(title: &str, content: &Markup) -> Markup {
+pub fn section(title: &str, content: &Html) -> Html {
     html! { section.panel { h2 { (title) } (content) } }
 }
 
 /// Renders the properties that have a value.
-pub fn properties<const N: usize>(entries: [(&str, Markup); N]) -> Markup {
+pub fn properties<const N: usize>(entries: [(&str, Html); N]) -> Html {
     html! {
         dl.properties {
             @for (name, value) in &entries {
-                @if !value.0.is_empty() { div { dt { (name) } dd { (value) } } }
+                @if !is_empty(value) { div { dt { (name) } dd { (value) } } }
             }
         }
     }
 }
 
 /// Renders the section for an object's labels, if it has any.
-pub fn labels(labels: Option<&BTreeMap<String, String>>) -> Markup {
+pub fn labels(labels: Option<&BTreeMap<String, String>>) -> Html {
     let Some(labels) = labels.filter(|labels| !labels.is_empty()) else { return html! {} };
     let rows = labels.iter().map(|(key, value)| [text(key), text(value)]);
     section("Labels", &table(["Key", "Value"], rows))
 }
 
 /// Renders escaped text.
-pub fn text(value: &str) -> Markup {
+pub fn text(value: &str) -> Html {
     html! { (value) }
 }
 
 /// Renders the time since `at`, such as `5 min ago`.
-pub fn ago(at: Option<&Timestamp>) -> Markup {
+pub fn ago(at: Option<&Timestamp>) -> Html {
     html! { @if at.is_some() { (time_element(at)) " ago" } }
 }
 
 /// Renders the time since a Unix time in seconds.
-pub fn ago_unix(seconds: i64) -> Markup {
+pub fn ago_unix(seconds: i64) -> Html {
     let at = (seconds > 0).then_some(Timestamp { seconds, nanos: 0 });
     ago(at.as_ref())
 }
 
 /// Renders the time since a cluster object was created.
-pub fn created(object: &impl Stored) -> Markup {
+pub fn created(object: &impl Stored) -> Html {
     ago(object.meta().and_then(|meta| meta.created_at.as_ref()))
 }
 
 /// Renders a link to the page of an object that is identified by its name. `noun` is the first
 /// segment of the path.
-pub fn link(noun: &str, name: &str) -> Markup {
+pub fn link(noun: &str, name: &str) -> Html {
     html! { a href=(api_path(&[noun, name], &[])) { (name) } }
 }
 
 /// Renders a link to a node.
-pub fn node_link(node: &Node) -> Markup {
+pub fn node_link(node: &Node) -> Html {
     html! { a href={ "/node/" (node.id) } { (node.hostname()) } }
 }
 
 /// Renders a link to a standalone container.
-pub fn container_link(node: &Node, name: &str) -> Markup {
+pub fn container_link(node: &Node, name: &str) -> Html {
     html! { a href=(api_path(&["container", &node.id, name], &[])) { (name) } }
 }
 
 /// Renders a link to the stack of an object, if it has one.
-pub fn stack_link(object: &impl Stored) -> Markup {
+pub fn stack_link(object: &impl Stored) -> Html {
     match object.labels().and_then(|labels| labels.get(stack::NAMESPACE_LABEL)) {
         Some(stack) => link("stack", stack),
         None => text(""),
@@ -126,7 +126,7 @@ pub fn stack_link(object: &impl Stored) -> Markup {
 }
 
 /// Renders the first links of a list. The others are hidden, but the list filter matches them.
-pub fn link_list(links: &[Markup]) -> Markup {
+pub fn link_list(links: &[Html]) -> Html {
     html! {
         span.links {
             @for link in links.iter().take(MAX_LINKS) { span { (link) } " " }
@@ -139,7 +139,7 @@ pub fn link_list(links: &[Markup]) -> Markup {
 }
 
 /// Renders links to the users of an object, or marks it as unused.
-pub fn used_by(links: &[Markup]) -> Markup {
+pub fn used_by(links: &[Html]) -> Html {
     if links.is_empty() {
         html! { span.muted { "unused" } }
     } else {
@@ -153,12 +153,12 @@ pub fn short_image_id(image_id: &str) -> &str {
 }
 
 /// Renders an empty state with the command that creates the first object.
-pub fn empty(message: &str, command: &str) -> Markup {
+pub fn empty(message: &str, command: &str) -> Html {
     html! { div.empty { p { (message) } pre { (command) } } }
 }
 
 /// Renders the content of a detail page whose object does not exist.
-pub fn missing(noun: &str, name: &str) -> Markup {
+pub fn missing(noun: &str, name: &str) -> Html {
     html! {
         div.empty { p { "There is no " (noun) " " b { (name) } ". It may have been removed." } }
     }
@@ -171,6 +171,10 @@ pub fn found<T>(result: Result<T, impl Into<HttpError>>) -> Result<Option<T>, Ht
         Err(HttpError(StatusCode::NOT_FOUND, _)) => Ok(None),
         Err(error) => Err(error),
     }
+}
+
+fn is_empty(html: &Html) -> bool {
+    html.clone().into_string().is_empty()
 }
 
 #[cfg(test)]

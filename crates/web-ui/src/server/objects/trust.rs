@@ -1,6 +1,6 @@
 //! The image trust policy, its keys and its violations.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use swarm_api::{TrustKey, TrustMode, TrustRule};
 use swarm_client::call;
 use swarm_rpc::workload_violation::Kind;
@@ -32,7 +32,7 @@ pub async fn policy(context: Context) -> Panel {
     Ok(fragment_response(html! { (section("Rules", &rules)) (section("Keys", &keys)) }))
 }
 
-fn rule_row(rule: &TrustRule, keys: &[TrustKey]) -> [Markup; 5] {
+fn rule_row(rule: &TrustRule, keys: &[TrustKey]) -> [Html; 5] {
     [
         text(&rule.prefix),
         mode(rule.mode()),
@@ -56,9 +56,9 @@ fn rule_row(rule: &TrustRule, keys: &[TrustKey]) -> [Markup; 5] {
     ]
 }
 
-fn key_row(key: &TrustKey, rules: &[TrustRule]) -> [Markup; 5] {
+fn key_row(key: &TrustKey, rules: &[TrustRule]) -> [Html; 5] {
     let rules = rules.iter().filter(|rule| rule.keys.contains(&key.name));
-    let prefixes: Vec<Markup> = rules.map(|rule| text(&rule.prefix)).collect();
+    let prefixes: Vec<Html> = rules.map(|rule| text(&rule.prefix)).collect();
     [
         text(&key.name),
         html! {
@@ -90,7 +90,7 @@ pub async fn violations(context: Context) -> Panel {
     Ok(fragment_response(section("Violations", &content)))
 }
 
-fn violation_row(violation: &WorkloadViolation) -> [Markup; 5] {
+fn violation_row(violation: &WorkloadViolation) -> [Html; 5] {
     [
         match violation.kind() {
             Kind::Service => link("service", &violation.name),
@@ -103,6 +103,6 @@ fn violation_row(violation: &WorkloadViolation) -> [Markup; 5] {
     ]
 }
 
-fn mode(mode: TrustMode) -> Markup {
+fn mode(mode: TrustMode) -> Html {
     html! { span.warning[mode == TrustMode::Warn] { (mode.name()) } }
 }

@@ -5,7 +5,7 @@ use axum::extract::{Extension, Form, Query, State};
 use axum::http::HeaderMap;
 use axum::response::Response;
 use axum::routing::{get, post};
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 use swarm_api::natural_sort::natural_cmp;
 use swarm_api::{ApiClient, ClientKind, ClientRole};
@@ -74,7 +74,7 @@ async fn list(context: Context) -> Panel {
     }))
 }
 
-fn row(user: &ApiClient, own_id: &str, viewer: &Permissions) -> [Markup; 5] {
+fn row(user: &ApiClient, own_id: &str, viewer: &Permissions) -> [Html; 5] {
     // Admins who reset themselves would be signed out before they have read the link.
     let is_own = user.id == own_id;
     [
@@ -86,7 +86,7 @@ fn row(user: &ApiClient, own_id: &str, viewer: &Permissions) -> [Markup; 5] {
     ]
 }
 
-fn invite_button() -> Markup {
+fn invite_button() -> Html {
     let roles = html! {
         select name="role" {
             option value="viewer" { "Viewer: read-only" }
@@ -107,7 +107,7 @@ fn invite_button() -> Markup {
     })
 }
 
-fn reset_button(user: &ApiClient) -> Markup {
+fn reset_button(user: &ApiClient) -> Html {
     let title = format!("Reset the password of {}", user.name);
     let url = "/users/reset".to_owned();
     FormButton { verb: "Reset password", title: &title, url, class: "" }.render(&html! {
@@ -116,7 +116,7 @@ fn reset_button(user: &ApiClient) -> Markup {
     })
 }
 
-fn remove_button(user: &ApiClient) -> Markup {
+fn remove_button(user: &ApiClient) -> Html {
     let object = format!("user {}", user.name);
     let url = action_url(["users", "remove"], &user.id, "");
     ConfirmButton::remove(&object, url, "The user is signed out immediately.").render()

@@ -2,7 +2,7 @@
 //! live view.
 
 use axum::extract::{Form, Path, Query};
-use maud::{Markup, html};
+use maud::{Html, html};
 use swarm_api::{BackupTarget, Volume, VolumeOperationKind, VolumePhase};
 use swarm_client::call;
 use swarm_client::engine::{Engine, api_path};
@@ -77,7 +77,7 @@ pub async fn of_stack(context: Context, Path(stack): Path<String>) -> Panel {
 
 /// Renders the panel that lists the backups of a volume. Listing reads the repositories, so the
 /// panel is reloaded only when its URL changes, which is after a new backup.
-fn backups_panel(name: &str, volume: Option<&Volume>) -> Markup {
+fn backups_panel(name: &str, volume: Option<&Volume>) -> Html {
     let last = volume.and_then(|volume| volume.backup.as_ref()?.last.as_ref());
     let query = [("last", last.map_or("", |backup| &backup.id))];
     let url = api_path(&["panel", "backups", "volume", name], &query);
@@ -91,7 +91,7 @@ fn controls(
     summary: &VolumeSummary,
     summaries: &[VolumeSummary],
     targets: &[BackupTarget],
-) -> Markup {
+) -> Html {
     let may_access = may_access_volume(&context.permissions, cluster, &summary.name);
     // A move or a backup turns the only copy of a local volume into a managed volume.
     let is_only_copy = summaries.iter().filter(|other| other.name == summary.name).count() == 1;
@@ -116,7 +116,7 @@ fn is_idle(summary: &VolumeSummary) -> bool {
     summary.volume.as_ref().is_none_or(|volume| volume.operation.is_none())
 }
 
-fn overview(cluster: &ClusterState, summary: &VolumeSummary) -> Markup {
+fn overview(cluster: &ClusterState, summary: &VolumeSummary) -> Html {
     let volume = summary.volume.as_ref();
     let backup = volume.and_then(|volume| volume.backup.clone()).unwrap_or_default();
     let last = backup.last.unwrap_or_default();
@@ -124,7 +124,7 @@ fn overview(cluster: &ClusterState, summary: &VolumeSummary) -> Markup {
         operation.kind() == VolumeOperationKind::Restore
             && operation.phase() == VolumePhase::Succeeded
     });
-    let services: Vec<Markup> = summary.services.iter().map(|name| link("service", name)).collect();
+    let services: Vec<Html> = summary.services.iter().map(|name| link("service", name)).collect();
     let node = match cluster.nodes.get(&summary.node_id) {
         Some(node) => node_link(node),
         None => text(&summary.hostname),
@@ -146,7 +146,7 @@ fn overview(cluster: &ClusterState, summary: &VolumeSummary) -> Markup {
     }
 }
 
-fn history(cluster: &ClusterState, volume: &Volume) -> Markup {
+fn history(cluster: &ClusterState, volume: &Volume) -> Html {
     if volume.history.is_empty() {
         return html! {};
     }
@@ -165,7 +165,7 @@ fn history(cluster: &ClusterState, volume: &Volume) -> Markup {
     section("Recent operations", &table(headers, rows))
 }
 
-fn move_button(cluster: &ClusterState, summary: &VolumeSummary) -> Markup {
+fn move_button(cluster: &ClusterState, summary: &VolumeSummary) -> Html {
     let mut nodes = cluster.sorted_nodes();
     nodes.retain(|node| node.is_available() && node.id != summary.node_id);
     if nodes.is_empty() || !summary.unavailable_reason.is_empty() {
@@ -184,7 +184,7 @@ fn move_button(cluster: &ClusterState, summary: &VolumeSummary) -> Markup {
     })
 }
 
-fn cancel_button(name: &str) -> Markup {
+fn cancel_button(name: &str) -> Html {
     let button = ConfirmButton {
         verb: "Stop",
         object: &format!("the operation on volume {name}"),
@@ -196,7 +196,7 @@ fn cancel_button(name: &str) -> Markup {
     button.render()
 }
 
-fn remove_button(summary: &VolumeSummary) -> Markup {
+fn remove_button(summary: &VolumeSummary) -> Html {
     if !summary.services.is_empty() || !is_idle(summary) {
         return html! {};
     }

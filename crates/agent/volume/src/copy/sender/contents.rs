@@ -137,11 +137,11 @@ fn whole_blocks(extent: Extent, size: u64) -> Extent {
 
 /// Returns the ranges of `data` whose blocks have a different hash or none.
 fn differences(data: &[u8], hashes: &[u8]) -> Vec<Extent> {
-    let mut hashes = hashes.chunks_exact(HASH_LEN);
+    let mut hashes = hashes.as_chunks::<HASH_LEN>().0.iter();
     let mut runs = Vec::<Extent>::new();
 
     for (index, block) in data.chunks(BLOCK_SIZE as usize).enumerate() {
-        if hashes.next().is_some_and(|hash| hash == block::hash(block)) {
+        if hashes.next().is_some_and(|hash| *hash == block::hash(block)) {
             continue;
         }
 

@@ -147,7 +147,7 @@ mod tests {
                 let mut response = Message::from_vec(&buffer[..length]).unwrap().into_response();
                 let data = match value.contains('.') {
                     true => RData::CNAME(CNAME(parse_name(value).unwrap())),
-                    false => RData::TXT(TXT::new(vec![(*value).to_owned()])),
+                    false => RData::TXT(TXT::try_new([value.as_bytes()].into_iter()).unwrap()),
                 };
                 response.add_answer(Record::from_rdata(response.queries[0].name.clone(), 1, data));
                 socket.send_to(&response.to_vec().unwrap(), peer).await.unwrap();

@@ -50,7 +50,8 @@ impl Rfc2136 {
         let name = exchange::parse_name(&record.name)?;
         let zone = exchange::find_zone(&self.server, &name).await?;
 
-        let data = RData::TXT(TXT::new(vec![record.value.clone()]));
+        let text = TXT::try_new([record.value.as_bytes()].into_iter());
+        let data = RData::TXT(text.map_err(io::Error::other)?);
         let mut update = Record::from_rdata(name, TTL, data);
         if action == Action::Cleanup {
             // The class NONE deletes only the record with this value (RFC 2136, section 2.5.4).

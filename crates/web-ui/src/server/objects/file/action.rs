@@ -1,7 +1,7 @@
 //! Creates, updates and removes secrets and configs.
 
 use axum::extract::{Form, Query};
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 
 use super::kind::Kind;
@@ -12,7 +12,7 @@ use crate::server::objects::control::{FormButton, annotations, field, name_field
 use crate::view::format::pluralize;
 
 /// Renders the button that creates a file.
-pub fn create_button<K: Kind>(permissions: &Permissions) -> Markup {
+pub fn create_button<K: Kind>(permissions: &Permissions) -> Html {
     let verb = format!("Create {}", K::NOUN);
     let url = format!("/{}/create", K::PLURAL);
     let button = FormButton { verb: &verb, title: &verb, url, class: "primary" };
@@ -20,7 +20,7 @@ pub fn create_button<K: Kind>(permissions: &Permissions) -> Markup {
 }
 
 /// Renders the button that creates a version. `content` is the initial text of the form.
-pub fn update_button<K: Kind>(name: &str, content: &str, service_count: usize) -> Markup {
+pub fn update_button<K: Kind>(name: &str, content: &str, service_count: usize) -> Html {
     let title = format!("Update {} {name}", K::NOUN);
     let url = format!("/{}/update", K::PLURAL);
     FormButton { verb: "Update", title: &title, url, class: "" }.render(&html! {
@@ -36,7 +36,7 @@ pub fn update_button<K: Kind>(name: &str, content: &str, service_count: usize) -
 }
 
 /// Renders the inputs for text or a file. The script submits either one as `data`.
-fn data_fields<K: Kind>(content: &str) -> Markup {
+fn data_fields<K: Kind>(content: &str) -> Html {
     // HTML parsers drop a newline at the start of the element.
     let editor = html! { textarea rows="8" spellcheck="false" data-content { "\n" (content) } };
     html! {

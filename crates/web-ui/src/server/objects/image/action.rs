@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use axum::extract::{Form, Query};
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 use swarm_client::engine::Engine;
 use swarm_docker_types::display::without_digest;
@@ -20,7 +20,7 @@ const PULL_TIMEOUT: Duration = Duration::from_secs(600);
 const ALL_UNUSED_FILTER: &str = r#"{"dangling":["false"]}"#;
 
 /// Renders the buttons that pull and prune images, by default on the node `node_id`.
-pub fn buttons(cluster: &ClusterState, node_id: &str) -> Markup {
+pub fn buttons(cluster: &ClusterState, node_id: &str) -> Html {
     let nodes =
         field("Node", "", &html! { select name="node" { (node_options(cluster, node_id)) } });
 

@@ -1,4 +1,4 @@
-//! Tests that run the `swarmctl` binary.
+//! Tests that run a program directly, without a cluster.
 
 use std::process::Command;
 
@@ -44,4 +44,40 @@ secrets:
         assert!(stdout.contains(expected), "{expected}: {stdout}");
     }
     assert!(!stdout.contains("open-sesame"), "{stdout}");
+}
+
+#[test]
+fn invalid_flag_exits_with_single_line_error() {
+    let binary = env!("CARGO_BIN_EXE_swarmd");
+    let output = Command::new(binary)
+        .args(["--config", "/dev/null", "--log-level", "swarmd=loud"])
+        .output()
+        .unwrap();
+    let stderr = String::from_utf8(output.stderr).unwrap();
+    assert!(
+        stderr.starts_with("swarmd: invalid --log-level") && stderr.lines().count() == 1,
+        "{stderr}"
+    );
+    assert_eq!(output.status.code(), Some(64));
+}
+
+#[test]
+fn helpers_print_usage_when_run_directly() {
+    for binary in [env!("CARGO_BIN_EXE_swarmd-dns"), env!("CARGO_BIN_EXE_swarmd-wireguard")] {
+        let output = Command::new(binary).output().unwrap();
+
+        let stderr = String::from_utf8(output.stderr).unwrap();
+        assert!(stderr.contains("started by swarmd"), "{binary}: {stderr}");
+        assert_eq!(output.status.code(), Some(64), "{binary}");
+    }
+}
+
+#[test]
+fn daemon_has_its_allocator_options() {
+    let mut daemon = Command::new(env!("CARGO_BIN_EXE_swarmd"));
+    let output = daemon.arg("--version").env("MALLOC_CONF", "confirm_conf:true").output().unwrap();
+
+    let stderr = String::from_utf8(output.stderr).unwrap();
+    assert!(stderr.contains("Set conf value: narenas:1"), "{stderr}");
+    assert!(!stderr.contains("Invalid conf"), "{stderr}");
 }

@@ -19,7 +19,7 @@ use tempfile::TempDir;
 const SECRET: &str = "top-secret";
 
 fn tool(path: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../target/clients").join(path)
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/clients").join(path)
 }
 
 fn runc() -> Value {

@@ -1,14 +1,14 @@
 //! `swarmd-dns`: embedded DNS server for the containers on a node. Started by `swarmd`.
-#![forbid(unsafe_code)]
 
 use std::path::Path;
 use std::process::ExitCode;
 
-use swarm_dns::{broker, process};
+use crate::{broker, process};
 
 const USAGE: &str = "usage: swarmd-dns LOG_LEVEL text|json SOCKET (started by swarmd)";
 
-fn main() -> ExitCode {
+/// Runs the program with the arguments of this process.
+pub fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
     if args == [broker::ARGUMENT] {

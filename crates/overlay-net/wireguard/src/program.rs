@@ -1,13 +1,13 @@
 //! `swarmd-wireguard` forwards the traffic of a node's encrypted networks. It is started by
 //! `swarmd`.
-#![forbid(unsafe_code)]
 
 use std::path::Path;
 use std::process::ExitCode;
 
 const USAGE: &str = "usage: swarmd-wireguard LOG_LEVEL text|json SOCKET (started by swarmd)";
 
-fn main() -> ExitCode {
+/// Runs the program with the arguments of this process.
+pub fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
     let [level, format @ ("text" | "json"), socket] = args[..] else {
@@ -19,9 +19,9 @@ fn main() -> ExitCode {
     let _ = nix::unistd::setsid();
 
     // The log has a thread, which would escape the confinement if it were started first.
-    let confined = swarm_wireguard::process::confine(Path::new(socket));
+    let confined = crate::process::confine(Path::new(socket));
 
     swarm_logging::run_helper("swarmd-wireguard", level, format, || {
-        confined.and_then(swarm_wireguard::process::run)
+        confined.and_then(crate::process::run)
     })
 }

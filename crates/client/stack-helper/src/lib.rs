@@ -21,7 +21,8 @@ use swarm_git_sandbox::{clone, fetch};
 use swarm_stack_source::convert;
 use swarm_stack_source::sops::{DECRYPT_SUBCOMMAND, KEY_SUBCOMMAND};
 
-fn main() -> ExitCode {
+/// Runs the program with the arguments of this process.
+pub fn main() -> ExitCode {
     let subcommand = std::env::args().nth(1).unwrap_or_default();
     let run: fn() -> io::Result<()> = match subcommand.as_str() {
         "convert" => || enter_empty().and_then(|()| convert::serve()),

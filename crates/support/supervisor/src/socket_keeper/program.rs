@@ -1,13 +1,13 @@
 //! `swarmd-sockets`: holds the daemon's listening sockets across restarts. It is started by
-//! `swarmd` and outlives it. The implementation is in the library's `socket_keeper` module.
-#![forbid(unsafe_code)]
+//! `swarmd` and outlives it.
 
 use std::path::Path;
 use std::process::ExitCode;
 
 const USAGE: &str = "usage: swarmd-sockets CONTROL_SOCKET (started by swarmd)";
 
-fn main() -> ExitCode {
+/// Runs the program with the arguments of this process.
+pub fn main() -> ExitCode {
     let args: Vec<_> = std::env::args_os().skip(1).collect();
     let [control_path] = args.as_slice() else {
         eprintln!("{USAGE}");
@@ -16,7 +16,7 @@ fn main() -> ExitCode {
 
     // Only fails if this process is already a session leader.
     let _ = rustix::process::setsid();
-    match swarm_supervisor::socket_keeper::process::run(Path::new(control_path)) {
+    match super::process::run(Path::new(control_path)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("swarmd-sockets exited with an error: {error}");

@@ -1,0 +1,8 @@
+//! `swarmd`: the node daemon.
+#![forbid(unsafe_code)]
+
+use swarm_allocator as _;
+
+fn main() -> std::process::ExitCode {
+    swarmd::main()
+}
