@@ -47,9 +47,9 @@ pub enum LabError {
     /// A new lab could be neither created nor removed.
     #[error("{error}; the lab was not removed: {cleanup}")]
     NotRemoved { error: Box<Self>, cleanup: Box<Self> },
-    /// A required system command is not installed.
-    #[error("command {executable:?} not found: install the {package} package")]
-    MissingTool { executable: String, package: &'static str },
+    /// Required system commands are not installed.
+    #[error("the lab needs more packages: install {}", packages.join(" "))]
+    MissingTools { packages: Vec<&'static str> },
     /// A system command failed.
     #[error("{command} failed: {message}")]
     Tool { command: String, message: String },

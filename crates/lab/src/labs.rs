@@ -104,6 +104,7 @@ impl Labs {
     ) -> Result<Lab, LabError> {
         validate_name(&options.name)?;
         check_privileges()?;
+        crate::tool::check_installed()?;
 
         fs::create_dir_all(&self.root).map_err(LabError::with_path("create", &self.root))?;
         let layout = self.layout(&options.name)?;

@@ -4,6 +4,7 @@
 //! <https://restic.readthedocs.io/en/v0.18.1/075_scripting.html>.
 
 mod output;
+mod program;
 mod retries;
 
 use std::io::{self, BufRead, BufReader, PipeReader, Read};
@@ -17,8 +18,6 @@ use self::retries::Retries;
 use super::error::{Result, other};
 use crate::job::{ErrorKind, JobError, Repository, Storage};
 
-/// File name of restic in the directory of `swarmd`. A distribution's own restic may be too old.
-const FILE_NAME: &str = "swarmd-restic";
 /// Path of restic after confinement.
 const CONFINED_PATH: &str = "/restic";
 /// Go trusts the files in this directory. `--cacert` would replace the node's certificates.
@@ -43,14 +42,8 @@ const EXIT_WRONG_PASSWORD: i32 = 12;
 
 /// Adds restic to the confinement of a job, with the certificate of the job's repository.
 pub fn add_to(confinement: &mut Confinement, repository: &Repository) -> Result<()> {
-    let host_path = std::env::current_exe().map_err(other)?.with_file_name(FILE_NAME);
-    if !host_path.is_file() {
-        return Err(other(format_args!(
-            "{} is missing: reinstall the package, or run 'cargo xtask setup restic' in a source \
-             tree",
-            host_path.display()
-        )));
-    }
+    let helper = std::env::current_exe().map_err(other)?;
+    let host_path = program::find(&helper).map_err(other)?;
 
     let hostname = lock_hostname(&repository.owner)?;
     confinement.program = Some(Program { host_path, path: CONFINED_PATH, hostname });
