@@ -38,12 +38,12 @@ use crate::networks::{Networks, NetworksConfig};
 use crate::session::{self, SessionConfig};
 use crate::session_state::SessionState;
 use crate::sites::Sites;
+use crate::task_label::task_id_of;
 use crate::tasks::container::{DockerSockets, NodeContext, NodeExecutor};
 use crate::tasks::lease::Lease;
 use crate::tasks::limit::ConcurrencyLimit;
 use crate::tasks::status_queue::StatusQueue;
 use crate::tasks::store::TaskStore;
-use crate::tasks::task_id_of;
 use crate::tasks::worker::Worker;
 use crate::usage::{UsageFeed, UsageSampler};
 use crate::volumes::{Volumes, VolumesConfig};
@@ -203,7 +203,6 @@ impl Agent {
             remove_limit: ConcurrencyLimit::default(),
             unknown_names: Default::default(),
         }));
-        volumes.set_trials(executor.trials());
         let host_shutdown =
             HostShutdown::new(session.clone(), assignments.clone(), status_queue.clone());
         let gate = host_shutdown.gate.clone();
@@ -226,7 +225,7 @@ impl Agent {
         actors.spawn("networks", networks.clone().run(assignments.clone(), cache));
         actors.spawn("path monitor", path_monitor.clone().run(cancel.child_token()));
         actors.spawn_sites(&config, &doctor, &cancel);
-        actors.spawn("volumes", volumes.clone().run(cancel.child_token()));
+        actors.spawn("volumes", volumes.clone().run(executor.clone(), cancel.child_token()));
         actors.spawn("worker", worker.run(assignments.clone()));
         let prefetches = fetcher.clone().run_prefetches();
         let prefetches = cancel.child_token().run_until_cancelled_owned(prefetches);

@@ -36,6 +36,7 @@ mod peer_service;
 pub mod session;
 pub mod session_state;
 mod sites;
+pub mod task_label;
 pub mod tasks;
 pub mod usage;
 pub mod volumes;

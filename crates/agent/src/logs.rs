@@ -28,7 +28,7 @@ use tonic::Status;
 use tonic::transport::Channel;
 
 use crate::session_state::{SessionState, next_connection};
-use crate::tasks::task_id_of;
+use crate::task_label::task_id_of;
 
 /// Container label that holds the service ID.
 const SERVICE_LABEL: &str = "com.docker.swarm.service.id";

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 pub use self::host::HostUsage;
-use crate::tasks::task_id_of;
+use crate::task_label::task_id_of;
 
 /// Sampling interval used until the managers specify one.
 pub const DEFAULT_PERIOD: Duration = Duration::from_secs(5);

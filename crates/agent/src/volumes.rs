@@ -3,7 +3,8 @@
 //!
 //! - `plan`: the pure decisions; `reconciler`: applies them and supervises the operations.
 //! - `operation`: the steps that operations share; `destination` and `source`: the two sides of a
-//!   move; `backup`; `restore`; `command`: the shell commands of both.
+//!   move; `backup`; `restore`; `command`: the shell commands of both; `trial`: containers on
+//!   restored data.
 //! - `standby`: the two sides of a standby refresh, and failover.
 //! - `service`: the `VolumeData` service; `relay`: the data path of a move.
 //! - `report`: reports to the managers; `inventory`: the node's named volumes and their sizes.
@@ -29,6 +30,7 @@ mod restore;
 mod service;
 mod source;
 mod standby;
+pub(crate) mod trial;
 
 use std::sync::Arc;
 
@@ -41,8 +43,8 @@ pub use self::context::VolumesConfig;
 pub use self::operation::min_free_bytes;
 use self::reconciler::Reconciler;
 pub use self::service::VolumeDataService;
+use self::trial::Trials;
 use crate::session_state::SessionState;
-use crate::tasks::container::Trials;
 
 /// Handle to the managed volumes of this node. Clones share the same state.
 #[derive(Clone)]
@@ -56,16 +58,10 @@ impl Volumes {
         Self { context: Arc::new(Context::new(config)), session }
     }
 
-    /// Provides the means to run containers on restored data. They depend on this handle, so they
-    /// cannot be part of its configuration.
-    pub(crate) fn set_trials(&self, trials: Trials) {
-        self.context.trials.get_or_init(|| trials);
-    }
-
     /// Executes the assignments and sends reports until canceled.
-    pub(crate) async fn run(self, cancel: CancellationToken) {
+    pub(crate) async fn run(self, trials: Arc<dyn Trials>, cancel: CancellationToken) {
         let recent = recent_nodes::load(&self.context).await;
-        let mut reconciler = Reconciler::new(self.context.clone());
+        let mut reconciler = Reconciler::new(self.context.clone(), trials);
         tokio::select! {
             () = cancel.cancelled() => {}
             () = reconciler.run() => {}

@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use futures::stream::{self, BoxStream, StreamExt};
 use swarm_agent::host_shutdown::{self, HostShutdown};
-use swarm_agent::tasks::task_id_of;
+use swarm_agent::task_label::task_id_of;
 use swarm_engine::{ContainerState, Engine, Owner, Phase};
 use swarm_plugin::Plugins;
 use swarm_rpc::ShutdownProgress;

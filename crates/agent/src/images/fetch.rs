@@ -33,7 +33,7 @@ pub mod progress;
 mod transfer;
 
 use min_throughput::MinThroughput;
-use progress::Progress;
+use progress::{OnProgress, Progress};
 use transfer::{Transfer, TransferError};
 
 /// Timeout for a worker's response, after which the next node is tried.
@@ -175,7 +175,7 @@ impl Fetcher {
         task: &Task,
         reference: &str,
         auth: Option<&RegistryAuth>,
-        progress: &watch::Sender<String>,
+        progress: OnProgress<'_>,
     ) -> Result<String, FetchError> {
         let access = task.image_access_for(reference).unwrap_or(ImageAccess::Registry);
         let stack = stack::namespace(task.service_annotations.as_ref());
@@ -206,7 +206,7 @@ impl Fetcher {
     pub async fn ensure_for_admin(
         &self,
         reference: &str,
-        progress: &watch::Sender<String>,
+        progress: OnProgress<'_>,
     ) -> Result<(), FetchError> {
         let request = ImageRequest { reference, task_id: None, restriction: None };
         let auth = None;
@@ -219,7 +219,7 @@ impl Fetcher {
         &self,
         request: &ImageRequest<'_>,
         auth: Option<&RegistryAuth>,
-        progress: &watch::Sender<String>,
+        progress: OnProgress<'_>,
     ) -> Result<Image, FetchError> {
         let lock = self.lock_for(request.reference);
         let _fetching = lock.lock().await;
@@ -238,7 +238,7 @@ impl Fetcher {
     async fn get_from_cluster(
         &self,
         request: &ImageRequest<'_>,
-        progress: &watch::Sender<String>,
+        progress: OnProgress<'_>,
     ) -> Result<Image, FetchError> {
         let lock = self.lock_for(request.reference);
         let _fetching = lock.lock().await;
@@ -258,7 +258,7 @@ impl Fetcher {
         &self,
         request: &ImageRequest<'_>,
         auth: Option<&RegistryAuth>,
-        progress: &watch::Sender<String>,
+        progress: OnProgress<'_>,
     ) -> Result<Image, FetchError> {
         if let Some(image) = self.find_local(request).await? {
             return Ok(image);
@@ -279,7 +279,7 @@ impl Fetcher {
         &self,
         request: &ImageRequest<'_>,
         auth: Option<&RegistryAuth>,
-        progress: &watch::Sender<String>,
+        progress: OnProgress<'_>,
     ) -> Result<Image, FetchError> {
         self.images.check_disk_space()?;
         let progress = Progress::new(progress);

@@ -22,6 +22,7 @@ mod restart;
 mod spec;
 mod start;
 mod static_address;
+mod status;
 mod tmpfs_volumes;
 mod trial;
 mod userns;
@@ -36,8 +37,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use swarm_api::id::IdBuf;
 use swarm_api::{
-    ContainerStatus, Network, NetworkAttachment, Node, NodeDescription, PortConfig, Task,
-    TaskObservations, Userns, sanitize, stack,
+    Network, NetworkAttachment, Node, NodeDescription, PortConfig, Task, TaskObservations, stack,
 };
 use swarm_disk::InsufficientSpace;
 use swarm_engine::spec::RemoveVolumes;
@@ -54,7 +54,9 @@ use crate::networks::connections::wait_until_acked;
 use crate::networks::drain::{DrainError, DrainWaiter};
 use crate::networks::interface::interfaces;
 use crate::networks::{HostNetwork, NetworkAddress, Networks, NetworksError, SandboxSpec};
-use crate::tasks::controller::{Executor, Exit, StepError, TaskController, desired_networks};
+use crate::tasks::controller::{
+    ControllerStatus, Executor, Exit, Progress, StepError, TaskController, desired_networks,
+};
 use crate::tasks::lease::Lease;
 use crate::tasks::limit::ConcurrencyLimit;
 use crate::tasks::reboot;
@@ -66,7 +68,6 @@ use self::create::CreateError;
 pub use self::error::SpecError;
 use self::observe::Observer;
 pub use self::observe::UnknownNamesCache;
-pub use self::trial::{Trial, TrialEnd, Trials};
 
 /// Creates the task controllers of this node.
 pub struct NodeExecutor(Arc<NodeContext>);
@@ -156,15 +157,7 @@ struct ContainerController {
     /// Currently bound host ports.
     host_ports: Mutex<Vec<PortConfig>>,
     /// Progress of the image fetch, the wait for volumes and the post-start hooks.
-    progress: watch::Sender<String>,
-    /// Whether the last fetch found no source for an image.
-    image_unavailable: AtomicBool,
-    /// Whether the engine has found that the container's command cannot run.
-    command_not_executable: AtomicBool,
-    /// Whether the task waits only for a move or restore of its volumes to be committed.
-    awaiting_volumes: AtomicBool,
-    /// Whether a post-start hook has yet to succeed.
-    post_start_pending: AtomicBool,
+    progress: watch::Sender<Progress>,
     /// Whether the container of a task that was already running has been started again.
     is_restarted: AtomicBool,
     /// Names of the volumes that did not exist and were created empty for this task.
@@ -177,7 +170,9 @@ struct ContainerController {
 impl ContainerController {
     fn new(node: Arc<NodeContext>, task: &Task) -> Self {
         let host_ports = task.status.as_ref().map(|status| status.host_ports.clone());
-        let has_post_start = task.container().is_some_and(|spec| !spec.post_start.is_empty());
+        let is_post_start_pending =
+            task.container().is_some_and(|spec| !spec.post_start.is_empty());
+        let progress = Progress { is_post_start_pending, ..Progress::default() };
 
         Self {
             node,
@@ -185,11 +180,7 @@ impl ContainerController {
             create_lock: Arc::default(),
             networks: Mutex::new(desired_networks(task)),
             host_ports: Mutex::new(host_ports.unwrap_or_default()),
-            progress: watch::Sender::default(),
-            image_unavailable: AtomicBool::default(),
-            command_not_executable: AtomicBool::default(),
-            awaiting_volumes: AtomicBool::default(),
-            post_start_pending: has_post_start.into(),
+            progress: watch::Sender::new(progress),
             is_restarted: AtomicBool::default(),
             created_volumes: Mutex::default(),
             observer: Mutex::new(Observer::resume(task)),
@@ -224,16 +215,6 @@ impl TaskController for ContainerController {
             }
             Ok(())
         })
-    }
-
-    fn was_lost_in_reboot(&self) -> bool {
-        let phase = self.find_container().map(|container| container.phase);
-        matches!(phase, Some(Phase::Exited(exit)) if exit.node_restarted)
-    }
-
-    fn has_lost_lease(&self) -> bool {
-        let phase = self.find_container().map(|container| container.phase);
-        matches!(phase, Some(Phase::Exited(exit)) if exit.lease_expired)
     }
 
     fn wait_for_managers(&self) -> BoxFuture<'_, bool> {
@@ -368,84 +349,26 @@ impl TaskController for ContainerController {
         })
     }
 
-    fn status(&self) -> BoxFuture<'_, Option<ContainerStatus>> {
-        Box::pin(async move {
-            let container = self.find_container()?;
-            let spec = container.spec();
-            let userns = if spec.users.is_some() { Userns::Private } else { Userns::Host };
-            let exit_code = match &container.phase {
-                Phase::Exited(exit) => exit.code,
-                _ => 0,
-            };
-
-            Some(ContainerStatus {
-                pid: container.pid.unwrap_or_default().into(),
-                exit_code,
-                hostname: spec.effective_hostname(&container.id).to_owned(),
-                userns: userns.into(),
-                userns_fallback: spec.userns_fallback.clone(),
-                image_volumes: volumes::image_volumes(&container),
-                container_id: container.id,
-            })
-        })
+    fn status(&self) -> BoxFuture<'_, ControllerStatus> {
+        Box::pin(self.current_status())
     }
 
-    fn progress(&self) -> watch::Receiver<String> {
+    fn progress(&self) -> watch::Receiver<Progress> {
         self.progress.subscribe()
     }
 
-    fn is_image_unavailable(&self) -> bool {
-        self.image_unavailable.load(Ordering::SeqCst)
-    }
-
-    fn is_command_not_executable(&self) -> bool {
-        self.command_not_executable.load(Ordering::SeqCst)
-    }
-
-    fn is_awaiting_volumes(&self) -> bool {
-        self.awaiting_volumes.load(Ordering::SeqCst)
-    }
-
-    fn is_post_start_pending(&self) -> bool {
-        self.post_start_pending.load(Ordering::SeqCst)
-    }
-
-    fn pre_stop_errors(&self) -> BoxFuture<'_, Vec<String>> {
+    fn observe(
+        &self,
+        reported: Option<TaskObservations>,
+    ) -> BoxFuture<'_, Option<TaskObservations>> {
         Box::pin(async move {
-            let drain_error = *self.drain_error.lock();
-            let mut errors: Vec<String> = drain_error.iter().map(ToString::to_string).collect();
-
-            if let Some(container) = self.find_container()
-                && let Some(error) = self.node.engine.pre_stop_error(&container.id).await
-            {
-                errors.push(sanitize::escape_single_line(&error.to_string()).into_owned());
-            }
-            errors
+            self.sample_until_changed(reported).await;
+            self.current_observations()
         })
-    }
-
-    fn allocated_addresses(&self) -> Vec<(IdBuf<Network>, Ipv4Addr)> {
-        self.node.networks.instance_addresses(&self.task)
-    }
-
-    fn created_volumes(&self) -> Vec<String> {
-        self.created_volumes.lock().iter().cloned().collect()
-    }
-
-    fn observations(&self) -> Option<TaskObservations> {
-        self.current_observations()
     }
 
     fn observe_failure(&self) -> BoxFuture<'_, ()> {
         Box::pin(self.observe_last_names())
-    }
-
-    fn observations_changed(&self, reported: Option<TaskObservations>) -> BoxFuture<'_, ()> {
-        Box::pin(self.sample_until_changed(reported))
-    }
-
-    fn host_ports(&self) -> BoxFuture<'_, Vec<PortConfig>> {
-        Box::pin(async move { self.host_ports.lock().clone() })
     }
 }
 

@@ -3,6 +3,7 @@
 //!
 //! Every method must be idempotent, because it may be called again after a daemon restart.
 
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
@@ -42,9 +43,47 @@ pub enum StepError {
     /// Permanent error. The task is marked REJECTED if it has not started, and FAILED otherwise.
     #[error("{0}")]
     Fatal(String),
+    /// Permanent error: no registry and no other node supplied an image.
+    #[error("{0}")]
+    ImageUnavailable(String),
+    /// Permanent error: the command does not exist or is not executable.
+    #[error("{0}")]
+    NotExecutable(String),
     /// Transient error. The step is retried.
     #[error("{0}")]
     Temporary(String),
+}
+
+/// What a slow `prepare` or `start` is doing.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Progress {
+    pub message: String,
+    /// Whether the task waits only for a move or restore to be committed.
+    pub is_awaiting_volumes: bool,
+    /// Whether a post-start hook has yet to succeed.
+    pub is_post_start_pending: bool,
+}
+
+/// What a controller knows about its task at one moment.
+#[derive(Debug, Clone, Default)]
+pub struct ControllerStatus {
+    /// `None` if the container does not exist.
+    pub container: Option<ContainerStatus>,
+    /// Whether the container ended because the node restarted.
+    pub was_lost_in_reboot: bool,
+    /// Whether the container was killed because its singleton lease expired.
+    pub has_lost_lease: bool,
+    /// The currently bound host ports.
+    pub host_ports: Vec<PortConfig>,
+    /// The addresses that this node has allocated for the task, each with its network ID.
+    pub allocated_addresses: Vec<(IdBuf<Network>, Ipv4Addr)>,
+    /// The named volumes that `prepare` created empty.
+    pub created_volumes: Vec<String>,
+    /// What is known about the application in the container.
+    pub observations: Option<TaskObservations>,
+    /// What failed during `shutdown` without preventing the stop: the wait for the task's
+    /// requests, or a pre-stop hook.
+    pub pre_stop_errors: Vec<String>,
 }
 
 /// Returns the networks that the task's container must be attached to.
@@ -64,22 +103,6 @@ pub trait TaskController: Send + Sync + 'static {
     /// Takes over a container created by a previous daemon and restores the state that was lost
     /// when that daemon exited.
     fn resume(&self) -> BoxFuture<'_, Result<(), StepError>>;
-    /// Returns whether the container ended because the node restarted.
-    fn was_lost_in_reboot(&self) -> bool {
-        false
-    }
-    /// Returns whether the container was killed because its singleton lease expired.
-    fn has_lost_lease(&self) -> bool {
-        false
-    }
-    /// Returns whether a step failed because no registry and no other node supplied an image.
-    fn is_image_unavailable(&self) -> bool {
-        false
-    }
-    /// Returns whether a step failed because the command does not exist or is not executable.
-    fn is_command_not_executable(&self) -> bool {
-        false
-    }
     /// Waits for assignments, and returns whether they arrived in time.
     fn wait_for_managers(&self) -> BoxFuture<'_, bool> {
         Box::pin(async move { true })
@@ -103,48 +126,23 @@ pub trait TaskController: Send + Sync + 'static {
     fn kill(&self) -> BoxFuture<'_, Result<(), StepError>>;
     /// Removes the container and its sandbox.
     fn remove(&self) -> BoxFuture<'_, Result<(), StepError>>;
-    /// Returns the container status, or `None` if the container does not exist.
-    fn status(&self) -> BoxFuture<'_, Option<ContainerStatus>>;
-    /// Returns the currently bound host ports.
-    fn host_ports(&self) -> BoxFuture<'_, Vec<PortConfig>>;
-    /// Subscribes to progress messages from a slow `prepare` or `start`.
-    fn progress(&self) -> watch::Receiver<String> {
-        let (_sender, receiver) = watch::channel(String::new());
-        receiver
+    /// Returns the current facts about the task.
+    fn status(&self) -> BoxFuture<'_, ControllerStatus>;
+    /// Subscribes to the progress of `prepare` and `start`.
+    fn progress(&self) -> watch::Receiver<Progress> {
+        watch::Sender::default().subscribe()
     }
-    /// Returns whether, as of the latest progress message, the task waits only for a move or
-    /// restore to be committed.
-    fn is_awaiting_volumes(&self) -> bool {
-        false
-    }
-    /// Returns whether, as of the latest progress message, a post-start hook has yet to succeed.
-    fn is_post_start_pending(&self) -> bool {
-        false
-    }
-    /// Returns what failed during `shutdown` without preventing the stop: the wait for the task's
-    /// requests, or a pre-stop hook.
-    fn pre_stop_errors(&self) -> BoxFuture<'_, Vec<String>> {
-        Box::pin(async move { Vec::new() })
-    }
-    /// Returns the addresses that this node has allocated for the task, each with its network ID.
-    fn allocated_addresses(&self) -> Vec<(IdBuf<Network>, std::net::Ipv4Addr)> {
-        Vec::new()
-    }
-    /// Returns what is known about the application in the container.
-    fn observations(&self) -> Option<TaskObservations> {
-        None
+    /// Observes the running container, and returns the observations once they differ from
+    /// `reported`.
+    fn observe(
+        &self,
+        _reported: Option<TaskObservations>,
+    ) -> BoxFuture<'_, Option<TaskObservations>> {
+        Box::pin(std::future::pending())
     }
     /// Adds the evidence of a failed container that is lost when its networks are released.
     fn observe_failure(&self) -> BoxFuture<'_, ()> {
         Box::pin(async {})
-    }
-    /// Observes the running container until [`Self::observations`] differs from `reported`.
-    fn observations_changed(&self, _reported: Option<TaskObservations>) -> BoxFuture<'_, ()> {
-        Box::pin(std::future::pending())
-    }
-    /// Returns the named volumes that `prepare` created empty.
-    fn created_volumes(&self) -> Vec<String> {
-        Vec::new()
     }
 }
 

@@ -17,12 +17,14 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use swarm_api::time::timestamp;
-use swarm_api::{NetworkAttachment, Task, TaskState, TaskStatus, TerminationReason};
+use swarm_api::{
+    NetworkAttachment, Task, TaskObservations, TaskState, TaskStatus, TerminationReason,
+};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-use crate::tasks::controller::{Exit, StepError, TaskController, desired_networks};
+use crate::tasks::controller::{Exit, Progress, StepError, TaskController, desired_networks};
 use crate::tasks::reboot;
 use crate::tasks::shutdown_gate::ShutdownGate;
 use crate::tasks::status_queue::StatusQueue;
@@ -74,8 +76,8 @@ pub struct TaskActor {
     networks: Vec<NetworkAttachment>,
     /// Whether the container is attached to exactly `networks`.
     is_attached: bool,
-    /// Progress messages from the controller during preparation.
-    progress: watch::Receiver<String>,
+    /// What the controller is doing until the task runs.
+    progress: watch::Receiver<Progress>,
     gate: ShutdownGate,
 }
 
@@ -83,7 +85,7 @@ pub struct TaskActor {
 enum Event {
     Exited(Result<Exit, StepError>),
     Attached(Result<(), StepError>),
-    Observed,
+    Observed(Option<TaskObservations>),
 }
 
 impl TaskActor {
@@ -200,7 +202,7 @@ impl TaskActor {
         match result {
             Ok(Some(exit)) => self.handle_exit(exit).await,
             Ok(None) => self.transition(TaskState::Shutdown, HOST_SHUTDOWN_MESSAGE).await,
-            Err(error) => self.fail(error.to_string()).await,
+            Err(error) => self.fail(error).await,
         }
     }
 
@@ -213,7 +215,8 @@ impl TaskActor {
             self.report();
         }
 
-        if reboot::was_interrupted(&self.task) && self.controller.was_lost_in_reboot() {
+        if reboot::was_interrupted(&self.task) && self.controller.status().await.was_lost_in_reboot
+        {
             // Boxed, because every task keeps the future of `run` in memory.
             if Box::pin(self.restart_after_reboot()).await {
                 return;
@@ -266,7 +269,7 @@ impl TaskActor {
             Some(Err(error)) => {
                 self.stop_container().await;
                 self.status.set_termination_reason(TerminationReason::NodeRestarted);
-                self.fail(error.to_string()).await;
+                self.fail(error).await;
             }
             // The container may be running, so the next daemon must not take the task for ended.
             None => self.report(),
@@ -313,7 +316,7 @@ impl TaskActor {
                 // A previous daemon may have started the container, and exited before it stored a
                 // state later than `Preparing`. That container must not outlive the failed task.
                 self.stop_container().await;
-                self.fail(error.to_string()).await;
+                self.fail(error).await;
             }
             None => {}
         }
@@ -327,7 +330,7 @@ impl TaskActor {
             Some(Ok(())) => self.transition(TaskState::Running, STARTED_MESSAGE).await,
             Some(Err(error)) => {
                 self.stop_container().await;
-                self.fail(error.to_string()).await;
+                self.fail(error).await;
             }
             None => {}
         }
@@ -342,20 +345,20 @@ impl TaskActor {
             let networks = self.networks_to_attach();
             // An observation would cancel an attachment that is in progress.
             let may_observe = networks.is_none();
-            let observed = controller.observations_changed(self.status.observations.clone());
+            let observed = controller.observe(self.status.observations.clone());
             let next = async {
                 tokio::select! {
                     biased;
                     result = &mut wait => Event::Exited(result),
                     result = attach(&*controller, networks) => Event::Attached(result),
-                    () = observed, if may_observe => Event::Observed,
+                    observations = observed, if may_observe => Event::Observed(observations),
                 }
             };
             match self.unless_interrupted(next).await {
                 Some(Event::Exited(result)) => break result,
                 Some(Event::Attached(result)) => self.handle_attach_result(result).await,
-                Some(Event::Observed) => {
-                    self.status.observations = controller.observations();
+                Some(Event::Observed(observations)) => {
+                    self.status.observations = observations;
                     self.report();
                 }
                 None if self.should_stop() => return,
@@ -366,7 +369,7 @@ impl TaskActor {
 
         match result {
             Ok(exit) => self.handle_exit(exit).await,
-            Err(error) => self.fail(error.to_string()).await,
+            Err(error) => self.fail(error).await,
         }
     }
 
@@ -378,7 +381,7 @@ impl TaskActor {
         if exit.node_restarted {
             self.status.set_termination_reason(TerminationReason::NodeRestarted);
         }
-        self.fail(exit.to_string()).await;
+        self.fail(StepError::Fatal(exit.to_string())).await;
     }
 
     /// Returns whether the exit is a successful completion. Exit code 0 is not sufficient, because
@@ -428,7 +431,7 @@ impl TaskActor {
         // shutdown.
         match self.cancel.run_until_cancelled(self.shut_down_container()).await {
             Some(Ok(())) => self.transition(TaskState::Shutdown, "shutdown").await,
-            Some(Err(error)) => self.fail(error.to_string()).await,
+            Some(Err(error)) => self.fail(error).await,
             None => {}
         }
     }
@@ -534,25 +537,22 @@ impl TaskActor {
 
     /// Copies the controller's latest progress to the status of a task that is not running yet.
     async fn report_progress(&mut self) {
-        let message = self.progress.borrow_and_update().clone();
+        let progress = self.progress.borrow_and_update().clone();
         if !matches!(self.status.state(), TaskState::Preparing | TaskState::Starting) {
             return;
         }
 
-        // The controller changes these two flags only together with its progress message, so the
-        // report that `set_message` sends for the new message includes them.
-        if !self.controller.is_post_start_pending() {
-            self.status.post_start_pending = false;
-        }
-        self.status.awaiting_volumes = self.controller.is_awaiting_volumes();
+        self.status.post_start_pending &= progress.is_post_start_pending;
+        self.status.awaiting_volumes = progress.is_awaiting_volumes;
 
         // A task with a static address may create its container while starting.
         if self.status.state() == TaskState::Starting {
-            self.status.container = self.controller.status().await;
+            let current = self.controller.status().await;
+            self.status.container = current.container;
             // They show the managers whether the task is late, and why.
-            self.status.observations = self.controller.observations();
+            self.status.observations = current.observations;
         }
-        self.set_message(&message).await;
+        self.set_message(&progress.message).await;
     }
 
     /// Updates the status message without changing the state.
@@ -565,7 +565,7 @@ impl TaskActor {
 
     /// Terminates the task with an error. During a host shutdown, the task is not at fault and uses
     /// no restart attempt.
-    async fn fail(&mut self, error: String) {
+    async fn fail(&mut self, error: StepError) {
         if self.gate.has_begun() {
             // The gate releases a running task only if the managers know of the shutdown.
             if self.status.state() == TaskState::Running && !self.gate.is_released(self.task.id()) {
@@ -574,7 +574,7 @@ impl TaskActor {
             return self.transition(TaskState::Shutdown, HOST_SHUTDOWN_MESSAGE).await;
         }
 
-        if self.controller.has_lost_lease() {
+        if self.controller.status().await.has_lost_lease {
             self.status.set_termination_reason(TerminationReason::LeaseExpired);
         }
 
@@ -582,10 +582,10 @@ impl TaskActor {
         if state == TaskState::Failed {
             self.controller.observe_failure().await;
         }
-        self.status.image_unavailable = self.controller.is_image_unavailable();
-        self.status.command_not_executable = self.controller.is_command_not_executable();
-        self.status.err = error.clone();
-        self.transition(state, &error).await;
+        self.status.image_unavailable = matches!(error, StepError::ImageUnavailable(_));
+        self.status.command_not_executable = matches!(error, StepError::NotExecutable(_));
+        self.status.err = error.to_string();
+        self.transition(state, &error.to_string()).await;
     }
 
     /// Moves the task to `state` and reports it. Does nothing unless `state` is later than the
@@ -599,22 +599,10 @@ impl TaskActor {
         self.status.set_state(state);
         message.clone_into(&mut self.status.message);
         self.status.post_start_pending =
-            state == TaskState::Starting && self.controller.is_post_start_pending();
-
-        // These errors do not prevent the stop, so they do not affect the state.
-        if is_terminal {
-            for error in self.controller.pre_stop_errors().await {
-                let separator = if self.status.err.is_empty() { "" } else { "; " };
-                self.status.err = format!("{}{separator}{error}", self.status.err);
-            }
-        }
-
+            state == TaskState::Starting && self.progress.borrow().is_post_start_pending;
         self.status.timestamp = Some(timestamp(SystemTime::now()));
         self.status.awaiting_volumes = false;
         self.status.stopping = false;
-        if self.status.created_volumes.is_empty() {
-            self.status.created_volumes = self.controller.created_volumes();
-        }
         if state >= TaskState::Ready {
             self.refresh_container_status().await;
         }
@@ -635,16 +623,28 @@ impl TaskActor {
         }
     }
 
-    /// Copies the container's status, ports and addresses. The last known container status is kept
-    /// if the container no longer exists.
+    /// Copies the controller's facts to the status. The last known container status is kept if the
+    /// container no longer exists.
     async fn refresh_container_status(&mut self) {
-        if let Some(container) = self.controller.status().await {
-            self.status.container = Some(container);
+        let current = self.controller.status().await;
+        let status = &mut self.status;
+
+        status.container = current.container.or(status.container.take());
+        status.host_ports = current.host_ports;
+        status.observations = current.observations;
+        for (network_id, address) in current.allocated_addresses {
+            status.allocated_addresses.insert(network_id.into(), address.to_string());
         }
-        self.status.host_ports = self.controller.host_ports().await;
-        self.status.observations = self.controller.observations();
-        for (network_id, address) in self.controller.allocated_addresses() {
-            self.status.allocated_addresses.insert(network_id.into(), address.to_string());
+        if status.created_volumes.is_empty() {
+            status.created_volumes = current.created_volumes;
+        }
+
+        // These errors do not prevent the stop, so they do not affect the state.
+        if status.state() > TaskState::Running {
+            for error in current.pre_stop_errors {
+                let separator = if status.err.is_empty() { "" } else { "; " };
+                status.err = format!("{}{separator}{error}", status.err);
+            }
         }
     }
 

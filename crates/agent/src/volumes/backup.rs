@@ -19,7 +19,7 @@ use super::context::RepositoryAccess;
 use super::operation::{Operation, failure, ignore_progress};
 use super::plan::current_copy;
 use super::repository::{to_backup, to_job_retention};
-use crate::tasks::task_id_of;
+use crate::task_label::task_id_of;
 
 /// Timeout for the `before` command.
 const DUMP_TIMEOUT: Duration = Duration::from_secs(3600);

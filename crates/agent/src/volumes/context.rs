@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::PathBuf;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use parking_lot::Mutex;
@@ -14,7 +14,6 @@ use tokio::sync::{Notify, OwnedMutexGuard, OwnedSemaphorePermit, Semaphore, watc
 
 use super::report::Reports;
 use crate::assignment::Assignments;
-use crate::tasks::container::Trials;
 
 /// Maximum number of incoming moves that copy their initial data concurrently.
 const MAX_TRANSFERS: usize = 4;
@@ -68,8 +67,6 @@ pub struct Context {
     pub operation_ended: watch::Sender<()>,
     /// Notified when a task does not find its copy, which may have been deleted from the disk.
     pub rescan: Notify,
-    /// Set before the operations start.
-    pub trials: OnceLock<Trials>,
     pub transfer_permits: Semaphore,
     pub standby_permits: Semaphore,
     volume_locks: Mutex<HashMap<IdBuf<Volume>, VolumeLock>>,
@@ -101,7 +98,6 @@ impl Context {
             errors: watch::Sender::default(),
             operation_ended: watch::Sender::default(),
             rescan: Notify::new(),
-            trials: OnceLock::new(),
             transfer_permits: Semaphore::new(MAX_TRANSFERS),
             standby_permits: Semaphore::new(MAX_STANDBY_REFRESHES),
             volume_locks: Mutex::default(),

@@ -6,7 +6,7 @@ use swarm_api::Task;
 use swarm_engine::{ContainerState, WaitCondition};
 
 use super::context::Context;
-use crate::tasks::task_id_of;
+use crate::task_label::task_id_of;
 
 /// Waits until the predecessors of `task` have exited. `on_wait` receives a status message.
 pub async fn wait(context: &Context, task: &Task, mut on_wait: impl FnMut(String)) {

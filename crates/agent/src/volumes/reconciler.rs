@@ -17,6 +17,7 @@ use super::context::{Context, OrchestratorErrors};
 use super::operation::Operation;
 use super::plan::{Action, plan};
 use super::report::OperationKey;
+use super::trial::Trials;
 use super::{backup, destination, restore, standby};
 use crate::assignment::ById;
 
@@ -41,14 +42,15 @@ struct Retry {
 /// Reconciles the node's copies with its assignments, and owns the jobs of its operations.
 pub struct Reconciler {
     context: Arc<Context>,
+    trials: Arc<dyn Trials>,
     /// Operations in the assignments, including those whose job has already reported its result.
     operations: BTreeMap<OperationKey, AbortHandle>,
     jobs: JoinSet<Option<FollowUp>>,
 }
 
 impl Reconciler {
-    pub fn new(context: Arc<Context>) -> Self {
-        Self { context, operations: BTreeMap::new(), jobs: JoinSet::new() }
+    pub fn new(context: Arc<Context>, trials: Arc<dyn Trials>) -> Self {
+        Self { context, trials, operations: BTreeMap::new(), jobs: JoinSet::new() }
     }
 
     /// Reconciles until the session's assignment channel closes.
@@ -185,18 +187,19 @@ impl Reconciler {
 
         context.reports.set_operations(local.keys());
         for (key, operation) in local {
-            self.operations.entry(key).or_insert_with(|| self.jobs.spawn(execute(operation)));
+            let start = || self.jobs.spawn(execute(operation, self.trials.clone()));
+            self.operations.entry(key).or_insert_with(start);
         }
     }
 }
 
 /// Runs an operation and reports its failure.
-async fn execute(operation: Operation) -> Option<FollowUp> {
+async fn execute(operation: Operation, trials: Arc<dyn Trials>) -> Option<FollowUp> {
     let result = match operation.spec.kind() {
         VolumeOperationKind::Move => destination::run(&operation).await.map(|()| None),
         VolumeOperationKind::Backup => backup::run(&operation).await,
-        VolumeOperationKind::Restore => restore::restore(&operation).await.map(|()| None),
-        VolumeOperationKind::Verify => restore::verify(&operation).await.map(|()| None),
+        VolumeOperationKind::Restore => restore::restore(&operation, &*trials).await.map(|()| None),
+        VolumeOperationKind::Verify => restore::verify(&operation, &*trials).await.map(|()| None),
         VolumeOperationKind::Standby => standby::receive(&operation).await.map(|()| None),
         VolumeOperationKind::Failover => standby::fail_over(&operation).await.map(|()| None),
     };

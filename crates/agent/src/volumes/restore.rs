@@ -14,7 +14,7 @@ use super::command;
 use super::operation::{Operation, failure, min_free_bytes};
 use super::plan::current_copy;
 use super::repository::to_backup;
-use crate::tasks::container::{Trial, TrialEnd};
+use super::trial::{Trial, TrialEnd, Trials};
 
 /// Time for the managers to assign a task of the policy's service to this node.
 const TASK_TIMEOUT: Duration = Duration::from_secs(60);
@@ -22,12 +22,12 @@ const TASK_TIMEOUT: Duration = Duration::from_secs(60);
 const TRIAL_TIMEOUT: Duration = Duration::from_secs(6 * 3600);
 
 /// Restores into a staged copy. The current copy is not modified.
-pub async fn restore(operation: &Operation) -> Result<(), JobError> {
+pub async fn restore(operation: &Operation, trials: &dyn Trials) -> Result<(), JobError> {
     if !operation.open_new_copy().await?.is_sealed {
         operation.check_replaceable().await?;
         // An interrupted restore cannot be resumed.
         operation.delete_new_copy().await?;
-        restore_into(operation, &operation.open_new_copy().await?.data_dir).await?;
+        restore_into(operation, trials, &operation.open_new_copy().await?.data_dir).await?;
         operation.seal_new_copy().await?;
     }
 
@@ -47,18 +47,22 @@ pub async fn restore(operation: &Operation) -> Result<(), JobError> {
 }
 
 /// Restores into a temporary directory, which is then deleted.
-pub async fn verify(operation: &Operation) -> Result<(), JobError> {
+pub async fn verify(operation: &Operation, trials: &dyn Trials) -> Result<(), JobError> {
     let scratch = operation.context.engine.volumes().scratch_dir().await.map_err(failure)?;
-    restore_into(operation, &scratch.path()).await?;
+    restore_into(operation, trials, &scratch.path()).await?;
     if operation.spec.check_health {
-        check_health(operation, &scratch.path()).await?;
+        check_health(operation, trials, &scratch.path()).await?;
     }
 
     operation.report_stage(VolumeStage::Finished);
     Ok(())
 }
 
-async fn restore_into(operation: &Operation, dir: &Path) -> Result<(), JobError> {
+async fn restore_into(
+    operation: &Operation,
+    trials: &dyn Trials,
+    dir: &Path,
+) -> Result<(), JobError> {
     let (repository, access) = operation.open_repository().await?;
     let snapshot = Some(operation.spec.backup_id.clone()).filter(|id| !id.is_empty());
     let min_free_bytes = min_free_bytes(dir).await?;
@@ -71,14 +75,14 @@ async fn restore_into(operation: &Operation, dir: &Path) -> Result<(), JobError>
 
     // The other kinds of backups have consistent files, and at most an outdated dump.
     if is_dump && !operation.spec.restore_command.is_empty() {
-        load_dump(operation, dir).await?;
+        load_dump(operation, trials, dir).await?;
     }
     Ok(())
 }
 
-async fn load_dump(operation: &Operation, dir: &Path) -> Result<(), JobError> {
+async fn load_dump(operation: &Operation, trials: &dyn Trials, dir: &Path) -> Result<(), JobError> {
     let args = command::shell_args(&operation.spec.restore_command);
-    let result = match run_trial(operation, dir, Some(args)).await? {
+    let result = match run_trial(operation, trials, dir, Some(args)).await? {
         TrialEnd::Exited { code, output } => command::check_exit(code, &output),
         TrialEnd::Healthy | TrialEnd::Unhealthy { .. } | TrialEnd::NoHealthCheck => {
             return Err(failure("the restore command did not exit"));
@@ -90,9 +94,13 @@ async fn load_dump(operation: &Operation, dir: &Path) -> Result<(), JobError> {
 }
 
 /// Starts the service on the data in `dir`, and fails unless it becomes healthy.
-async fn check_health(operation: &Operation, dir: &Path) -> Result<(), JobError> {
+async fn check_health(
+    operation: &Operation,
+    trials: &dyn Trials,
+    dir: &Path,
+) -> Result<(), JobError> {
     let service = &operation.spec.service;
-    let problem = match run_trial(operation, dir, None).await? {
+    let problem = match run_trial(operation, trials, dir, None).await? {
         TrialEnd::Healthy => return Ok(()),
         TrialEnd::NoHealthCheck => "has no health check to verify the restored data".to_owned(),
         TrialEnd::Unhealthy { reason } => format!("is unhealthy on the restored data: {reason}"),
@@ -106,6 +114,7 @@ async fn check_health(operation: &Operation, dir: &Path) -> Result<(), JobError>
 /// Runs `args`, or else the service's own command, with `dir` in place of the volume.
 async fn run_trial(
     operation: &Operation,
+    trials: &dyn Trials,
     dir: &Path,
     args: Option<Vec<String>>,
 ) -> Result<TrialEnd, JobError> {
@@ -121,7 +130,6 @@ async fn run_trial(
         return Err(failure(command::unauthorized("restore", &task.full_name())));
     }
 
-    let trials = operation.context.trials.get().ok_or_else(|| failure("the agent is starting"))?;
     let trial = Trial { task, volume: operation.name().to_owned(), dir: dir.to_owned(), args };
     match timeout(TRIAL_TIMEOUT, trials.run(trial)).await {
         Ok(Ok(end)) => Ok(end),

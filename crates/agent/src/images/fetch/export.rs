@@ -12,7 +12,7 @@ use swarm_api::{ImageAccess, RegistryAuth};
 use swarm_engine::Engine;
 use swarm_image::{Force, Image, ImageError, Restriction};
 use swarm_reference::ImageRef;
-use tokio::sync::{OwnedRwLockReadGuard, watch};
+use tokio::sync::OwnedRwLockReadGuard;
 use tokio_util::io::{ReaderStream, SyncIoBridge};
 use tonic::Status;
 use tonic::transport::Channel;
@@ -65,8 +65,7 @@ impl Fetcher {
         let name = self.pin(&request, auth).await?;
         let request = ImageRequest { reference: &name, ..request };
         let was_present = self.images.get(&name).await.is_ok();
-        let unobserved_progress = watch::Sender::default();
-        let image = self.get_or_fetch(&request, auth, &unobserved_progress).await?;
+        let image = self.get_or_fetch(&request, auth, &drop).await?;
 
         let temporary = if was_present {
             None

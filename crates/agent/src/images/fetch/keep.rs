@@ -1,7 +1,6 @@
 //! Keeps a spare copy of an image that no registry has, at the leader's request.
 
 use swarm_rpc::{KeepImageRequest, KeepImageResponse};
-use tokio::sync::watch;
 
 use super::{FetchError, Fetcher, ImageRequest};
 use crate::images::restriction::same_repository;
@@ -13,7 +12,7 @@ impl Fetcher {
         let wanted = ImageRequest { reference: &request.reference, task_id: None, restriction };
 
         let image = if request.copy {
-            Some(self.get_from_cluster(&wanted, &watch::Sender::default()).await?)
+            Some(self.get_from_cluster(&wanted, &drop).await?)
         } else {
             self.find_local(&wanted).await?
         };

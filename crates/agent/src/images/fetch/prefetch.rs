@@ -7,7 +7,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use swarm_api::{ImagePrefetch, PullPolicy, RegistryAuth, Task, stack};
-use tokio::sync::watch;
 
 use super::{FetchError, Fetcher, ImageRequest};
 use crate::assignment::Assignments;
@@ -59,11 +58,10 @@ impl Fetcher {
         let request =
             ImageRequest { reference: &image.reference, task_id: Some(task.id()), restriction };
 
-        let progress = watch::Sender::default();
         let fetched = match image.pull_policy() {
-            PullPolicy::Never => self.get_from_cluster(&request, &progress).await?,
+            PullPolicy::Never => self.get_from_cluster(&request, &drop).await?,
             PullPolicy::Always | PullPolicy::Missing => {
-                self.get_or_fetch(&request, auth, &progress).await?
+                self.get_or_fetch(&request, auth, &drop).await?
             }
         };
 

@@ -6,15 +6,17 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use swarm_api::size::format_decimal;
 use swarm_image::{PullProgress, PullStep};
-use tokio::sync::watch;
 use tokio::time::Instant;
 
 /// Minimum interval between messages. Kept long because each message is written to the Raft log.
 const INTERVAL: Duration = Duration::from_secs(10);
 
+/// Receives the messages of a fetch.
+pub type OnProgress<'a> = &'a (dyn Fn(String) + Sync);
+
 /// Progress of a single fetch.
 pub struct Progress<'a> {
-    messages: &'a watch::Sender<String>,
+    messages: OnProgress<'a>,
     state: Mutex<State>,
 }
 
@@ -26,7 +28,7 @@ struct State {
 
 impl<'a> Progress<'a> {
     /// Creates a reporter. The first message is sent after `INTERVAL`, so most fetches send none.
-    pub fn new(messages: &'a watch::Sender<String>) -> Self {
+    pub fn new(messages: OnProgress<'a>) -> Self {
         let state = State { blobs: BTreeMap::new(), last_report: Instant::now() };
         Self { messages, state: Mutex::new(state) }
     }
@@ -46,7 +48,7 @@ impl<'a> Progress<'a> {
 
         let fetched: u64 = state.blobs.values().map(|(fetched, _)| fetched).sum();
         let total: u64 = state.blobs.values().map(|(_, total)| total).sum();
-        self.messages.send_replace(if is_unpacking {
+        (self.messages)(if is_unpacking {
             format!("unpacking image ({})", format_decimal(total))
         } else {
             format!("fetching image: {} of {}", format_decimal(fetched), format_decimal(total))
@@ -60,8 +62,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn rate_limits_progress_messages() {
-        let (sender, messages) = watch::channel(String::new());
-        let progress = Progress::new(&sender);
+        let (sender, messages) = tokio::sync::watch::channel(String::new());
+        let on_progress = |message| drop(sender.send_replace(message));
+        let progress = Progress::new(&on_progress);
         let step = |digest: &str, current| PullProgress {
             digest: digest.into(),
             step: PullStep::Downloading,

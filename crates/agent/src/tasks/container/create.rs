@@ -1,7 +1,6 @@
 //! Creates a task's container in a private user namespace or in the host's.
 
 use std::net::IpAddr;
-use std::sync::atomic::Ordering;
 
 use swarm_api::Userns;
 use swarm_engine::EngineError;
@@ -204,8 +203,7 @@ impl ContainerController {
                 | EngineError::Image(ImageError::InsufficientSpace(shortage)),
             ) => Err(self.disk_space_error(&shortage).into()),
             Err(error @ EngineError::NotExecutable { .. }) => {
-                self.command_not_executable.store(true, Ordering::SeqCst);
-                Err(StepError::from(error).into())
+                Err(StepError::NotExecutable(error.short_message()).into())
             }
             Err(error) => Err(StepError::from(error).into()),
         }

@@ -1,7 +1,6 @@
 //! Fetches the images of a task: that of its container and those of its image mounts.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::Ordering;
 
 use swarm_engine::spec::{ContainerSpec, MountKind};
 use swarm_image::ImageError;
@@ -38,24 +37,23 @@ impl ContainerController {
         let auth = assignments.registry_auths.get(self.task.service_id()).map(|auth| &**auth);
         let references: Vec<&str> = self.container_spec()?.images().collect();
 
+        let on_progress = |message: String| self.report_progress(message);
         let mut images = BTreeMap::new();
         for reference in references {
-            let fetch = self.node.fetcher.ensure_image(&self.task, reference, auth, &self.progress);
-            let local = fetch.await.map_err(|error| self.record_fetch_error(error))?;
+            let fetch = self.node.fetcher.ensure_image(&self.task, reference, auth, &on_progress);
+            let local = fetch.await.map_err(|error| self.fetch_error(error))?;
             images.insert(reference.to_owned(), local);
         }
         Ok(FetchedImages(images))
     }
 
-    fn record_fetch_error(&self, error: FetchError) -> StepError {
-        let is_local_fault = matches!(error, FetchError::Store(_));
-        self.image_unavailable.store(!is_local_fault, Ordering::SeqCst);
-
+    fn fetch_error(&self, error: FetchError) -> StepError {
         match error {
             FetchError::Store(ImageError::InsufficientSpace(shortage)) => {
                 self.disk_space_error(&shortage)
             }
-            other => fatal(other),
+            local @ FetchError::Store(_) => fatal(local),
+            other => StepError::ImageUnavailable(other.to_string()),
         }
     }
 }

@@ -74,7 +74,7 @@ impl ContainerController {
         }
 
         spec.labels.insert(JOINED_LABEL.into(), ids.join(","));
-        self.progress.send_replace(String::new());
+        self.report_progress(String::new());
         Ok(())
     }
 
@@ -85,7 +85,7 @@ impl ContainerController {
 
     /// Waits for a task of `service` to run. Fails if this node no longer has a task of it.
     async fn wait_for_running_task(&self, service: &str) -> Result<JoinedTask, StepError> {
-        self.progress.send_replace(format!("waiting for a task of {service} to start"));
+        self.report_progress(format!("waiting for a task of {service} to start"));
         loop {
             let assignments = self.node.assignments.borrow().clone().unwrap_or_default();
             let mut tasks: Vec<&Task> = assignments

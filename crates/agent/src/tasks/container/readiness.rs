@@ -86,10 +86,10 @@ impl ContainerController {
                 None if result.listening || waited >= grace => return,
                 Some(problem) if result.late => {
                     let limit = duration::format(limit);
-                    self.progress.send_replace(format!("not ready after {limit}: {problem}"));
+                    self.report_progress(format!("not ready after {limit}: {problem}"));
                 }
                 Some(problem) if waited >= REPORT_DELAY => {
-                    self.progress.send_replace(format!("not ready yet: {problem}"));
+                    self.report_progress(format!("not ready yet: {problem}"));
                 }
                 Some(_) | None => {}
             }

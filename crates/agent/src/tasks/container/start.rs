@@ -1,7 +1,6 @@
 //! The steps around the start of a task's container: its lease, its post-start hooks and the wait
 //! for readiness.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use swarm_api::{one_off, sanitize};
@@ -46,13 +45,13 @@ impl ContainerController {
 
     /// Runs the post-start hooks, or waits for those that a previous daemon has started.
     pub(super) async fn run_post_start(&self, container: &ContainerState) -> Result<(), StepError> {
-        if !self.post_start_pending.load(Ordering::SeqCst) {
+        if !self.progress.borrow().is_post_start_pending {
             return Ok(());
         }
 
         let engine = &self.node.engine;
         let report_hook = |number: usize| {
-            self.progress.send_replace(format!("running post_start hook {number}"));
+            self.report_progress(format!("running post_start hook {number}"));
         };
         let outcome = engine.run_post_start(&container.id, report_hook).await?;
         if let Err(hook_error) = outcome {
@@ -60,8 +59,10 @@ impl ContainerController {
             return Err(self.explain_hook_failure(container, message).await);
         }
 
-        self.post_start_pending.store(false, Ordering::SeqCst);
-        self.progress.send_replace("post_start hooks succeeded".to_owned());
+        self.progress.send_modify(|progress| {
+            "post_start hooks succeeded".clone_into(&mut progress.message);
+            progress.is_post_start_pending = false;
+        });
         Ok(())
     }
 
@@ -148,7 +149,7 @@ impl ContainerController {
         let Some(container) = self.find_container() else { return };
         if !container.health_failure.is_empty() {
             let message = format!("health check has not passed yet: {}", container.health_failure);
-            self.progress.send_replace(message);
+            self.report_progress(message);
         }
     }
 
@@ -160,13 +161,13 @@ impl ContainerController {
 
         // The wait has no limit, because a failure would blame the service for a loss of quorum.
         let message = "waiting for a singleton lease from the managers";
-        self.progress.send_replace(message.into());
+        self.report_progress(message);
         let assignments = self.node.assignments.clone();
         let Some(remaining) = self.node.lease.wait(self.task.id(), assignments).await else {
             return Err(StepError::Temporary(message.into()));
         };
 
-        self.progress.send_replace("starting the container".into());
+        self.report_progress("starting the container");
         Ok(self.node.engine.renew_lease(&container.id, remaining).await?)
     }
 }

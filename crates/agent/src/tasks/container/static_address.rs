@@ -54,7 +54,7 @@ impl ContainerController {
         let _ = timeout(ROUTE_TIMEOUT, routes_updated).await;
 
         self.create_container(&images).await?;
-        self.progress.send_replace("starting the container".to_owned());
+        self.report_progress("starting the container");
         Ok(())
     }
 

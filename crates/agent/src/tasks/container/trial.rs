@@ -1,14 +1,13 @@
-//! Trials: temporary containers that run a service's image on restored data, to load a dump or to
-//! check that the service starts.
+//! Runs the trials of restores and verifications.
 //!
 //! A trial is a copy of a task with its secrets, user namespace and limits. It has no network and
 //! no host access, and it can write to no data other than the restored directory. The managers do
 //! not know it, so the next daemon removes it as an orphan after a crash.
 
-use std::path::PathBuf;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 use futures::StreamExt;
+use futures::future::BoxFuture;
 use swarm_api::{NetworkAttachmentConfig, Task, TaskSpec};
 use swarm_engine::spec::{
     ContainerSpec, Healthcheck, LogConfig, Mount, MountKind, MountOptions, Propagation,
@@ -18,56 +17,35 @@ use tokio_util::sync::CancellationToken;
 
 use super::{ContainerController, NodeContext, NodeExecutor, fatal};
 use crate::tasks::controller::{StepError, TaskController};
+use crate::volumes::trial::{Trial, TrialEnd, TrialError, Trials};
 
 /// Number of log lines that are returned for a container that has exited.
 const OUTPUT_LINES: u64 = 10;
 
-/// Description of a trial.
-pub struct Trial {
-    /// The task to imitate.
-    pub task: Arc<Task>,
-    /// Name of the volume that `dir` replaces.
-    pub volume: String,
-    pub dir: PathBuf,
-    /// Program to run to its end. If `None`, the task's command runs until it is healthy.
-    pub args: Option<Vec<String>>,
-}
+impl Trials for NodeExecutor {
+    fn run(&self, trial: Trial) -> BoxFuture<'_, Result<TrialEnd, TrialError>> {
+        let node = self.0.clone();
+        Box::pin(async move {
+            let cancel = CancellationToken::new();
+            let _cancel_on_drop = cancel.clone().drop_guard();
 
-/// Result of a trial.
-pub enum TrialEnd {
-    Exited { code: i32, output: Vec<u8> },
-    Healthy,
-    Unhealthy { reason: String },
-    NoHealthCheck,
-}
-
-/// Runs trials. The reference is weak, because the node's components include its owner.
-pub struct Trials(Weak<NodeContext>);
-
-impl NodeExecutor {
-    /// Returns a handle for running trials on this node.
-    pub fn trials(&self) -> Trials {
-        Trials(Arc::downgrade(&self.0))
+            Ok(tokio::spawn(run_and_remove(node, trial, cancel)).await??)
+        })
     }
 }
 
-impl Trials {
-    /// Runs a trial. Its container is removed even if this future is dropped.
-    pub async fn run(&self, trial: Trial) -> Result<TrialEnd, StepError> {
-        let node = self.0.upgrade().ok_or_else(|| fatal("the agent has stopped"))?;
-        let cancel = CancellationToken::new();
-        let _cancel_on_drop = cancel.clone().drop_guard();
+async fn run_and_remove(
+    node: Arc<NodeContext>,
+    trial: Trial,
+    cancel: CancellationToken,
+) -> Result<TrialEnd, StepError> {
+    let controller = ContainerController::new(node, &isolated_task(&trial.task));
+    let result = cancel.run_until_cancelled(run_container(&controller, &trial)).await;
 
-        let job = tokio::spawn(async move {
-            let controller = ContainerController::new(node, &isolated_task(&trial.task));
-            let result = cancel.run_until_cancelled(run_container(&controller, &trial)).await;
-            if let Err(error) = remove_container(&controller).await {
-                tracing::warn!(volume = trial.volume, %error, "failed to remove trial container");
-            }
-            result.unwrap_or_else(|| Err(fatal("the trial was canceled")))
-        });
-        job.await.map_err(fatal)?
+    if let Err(error) = remove_container(&controller).await {
+        tracing::warn!(volume = trial.volume, %error, "failed to remove trial container");
     }
+    result.unwrap_or_else(|| Err(fatal("the trial was canceled")))
 }
 
 /// Returns a copy of the task that has another ID and cannot reach anything.

@@ -1,8 +1,6 @@
 //! The named volumes of a task: waits for the managed ones, and records those that are created
 //! empty.
 
-use std::sync::atomic::Ordering;
-
 use swarm_engine::spec::{ContainerSpec, MountKind};
 use swarm_engine::{ContainerState, EngineError};
 
@@ -38,9 +36,10 @@ impl ContainerController {
     /// Waits until the copies to which the task is bound are usable.
     pub(super) async fn wait_for_volumes(&self) {
         let on_wait = |Waiting { message, is_awaiting_commit }| {
-            // Store the flag first, because the actor reads it when the message changes.
-            self.awaiting_volumes.store(is_awaiting_commit, Ordering::SeqCst);
-            self.progress.send_replace(message);
+            self.progress.send_modify(|progress| {
+                progress.message = message;
+                progress.is_awaiting_volumes = is_awaiting_commit;
+            });
         };
         self.node.volumes.wait_for(&self.task.volumes, on_wait).await;
     }
@@ -48,10 +47,7 @@ impl ContainerController {
     /// Waits until the container can start without sharing a volume with a predecessor that is
     /// still stopping.
     pub(super) async fn wait_for_volume_handover(&self) {
-        let on_wait = |message: String| {
-            self.awaiting_volumes.store(false, Ordering::SeqCst);
-            self.progress.send_replace(message);
-        };
+        let on_wait = |message: String| self.report_progress(message);
         self.node.volumes.wait_for_predecessors(&self.task, on_wait).await;
         self.wait_for_volumes().await;
     }

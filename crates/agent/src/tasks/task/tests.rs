@@ -4,10 +4,10 @@
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use swarm_api::id::{Id, IdBuf};
-use swarm_api::{ContainerStatus, PortConfig};
 use tokio::sync::Notify;
 
 use super::*;
+use crate::tasks::controller::ControllerStatus;
 use crate::tasks::store::TaskStore;
 
 /// Runs until `exit` is notified. Attaching to a network named `slow` never completes.
@@ -73,11 +73,8 @@ impl TaskController for FakeController {
     fn remove(&self) -> BoxFuture<'_, Result<(), StepError>> {
         Box::pin(async move { Ok(()) })
     }
-    fn status(&self) -> BoxFuture<'_, Option<ContainerStatus>> {
-        Box::pin(async move { None })
-    }
-    fn host_ports(&self) -> BoxFuture<'_, Vec<PortConfig>> {
-        Box::pin(async move { Vec::new() })
+    fn status(&self) -> BoxFuture<'_, ControllerStatus> {
+        Box::pin(async move { ControllerStatus::default() })
     }
 }
 

@@ -178,12 +178,13 @@ async fn ensure_pinned(
 /// Fetches an image from its registry or another node, unless it is present. Returns `false` if
 /// neither supplies it.
 async fn fetch(host: &Host, reference: &str) -> Result<bool, NodeError> {
-    let (progress, mut messages) = watch::channel(String::new());
+    let (progress, mut messages) = watch::channel(());
+    let on_progress = |_message| progress.send_replace(());
     let stalled =
         async { while let Ok(Ok(())) = timeout(FETCH_STALL_TIMEOUT, messages.changed()).await {} };
 
     let result = tokio::select! {
-        result = host.fetcher.ensure_for_admin(reference, &progress) => result,
+        result = host.fetcher.ensure_for_admin(reference, &on_progress) => result,
         () = stalled => return Ok(false),
     };
 
