@@ -139,7 +139,7 @@ impl Route6 {
 }
 
 fn route_builder(to: Ipv6Net) -> RouteMessageBuilder<Ipv6Addr> {
-    RouteMessageBuilder::<Ipv6Addr>::new().destination_prefix(to.network(), to.prefix_len())
+    RouteMessageBuilder::<Ipv6Addr>::new_static().destination_prefix(to.network(), to.prefix_len())
 }
 
 fn parse_address(message: &AddressMessage) -> Option<(u32, Ipv6Addr)> {

@@ -99,7 +99,7 @@ fn parse_neighbor(message: &NeighbourMessage) -> Option<(u32, Neighbor)> {
             NeighbourAttribute::LinkLayerAddress(bytes) => {
                 mac = Mac::try_from(bytes.as_slice()).ok();
             }
-            NeighbourAttribute::Destination(destination) => address = parse_ipv4(destination),
+            NeighbourAttribute::Destination(NeighbourAddress::Inet(to)) => address = Some(*to),
             _ => {}
         }
     }
@@ -110,15 +110,4 @@ fn parse_neighbor(message: &NeighbourMessage) -> Option<(u32, Neighbor)> {
         _ => return None,
     };
     Some((message.header.ifindex, entry))
-}
-
-fn parse_ipv4(address: &NeighbourAddress) -> Option<Ipv4Addr> {
-    match address {
-        NeighbourAddress::Inet(address) => Some(*address),
-        // FDB entries do not specify the address family.
-        NeighbourAddress::Other(bytes) => {
-            Some(Ipv4Addr::from(<[u8; 4]>::try_from(bytes.as_slice()).ok()?))
-        }
-        _ => None,
-    }
 }

@@ -153,7 +153,7 @@ fn table_message(route: Route, to: Ipv4Net, table: u32) -> RouteMessage {
 }
 
 fn route_builder(to: Ipv4Net) -> RouteMessageBuilder<Ipv4Addr> {
-    RouteMessageBuilder::<Ipv4Addr>::new().destination_prefix(to.network(), to.prefix_len())
+    RouteMessageBuilder::<Ipv4Addr>::new_static().destination_prefix(to.network(), to.prefix_len())
 }
 
 /// Adds or replaces routes in `table`.
