@@ -6,6 +6,9 @@ use std::collections::HashMap;
 use crate::generated::{Node, PortConfig, PortOwner, Protocol};
 use crate::port::{addresses_overlap, format_host, host_addresses, protocol_name};
 use crate::sanitize::{escape_single_line, truncate_middle};
+use crate::warning::{Code, Warning};
+
+const PORT_IN_USE: Code = Code("port-in-use");
 
 /// Maximum number of owners per node and protocol.
 const MAX_OWNERS: usize = 256;
@@ -45,7 +48,7 @@ pub fn sanitize(owners: &mut Vec<PortOwner>) {
 }
 
 /// Returns a warning for each of a service's ingress ports that has another owner on a node.
-pub fn warnings(service: &str, ports: &[PortConfig], nodes: &[&Node]) -> Vec<String> {
+pub fn warnings(service: &str, ports: &[PortConfig], nodes: &[&Node]) -> Vec<Warning> {
     let mut owners: HashMap<u32, Vec<(&Node, &PortOwner)>> = HashMap::new();
     for &node in nodes.iter().filter(|node| !node.is_down()) {
         for owner in node.port_owners() {
@@ -63,15 +66,16 @@ pub fn warnings(service: &str, ports: &[PortConfig], nodes: &[&Node]) -> Vec<Str
             0 => String::new(),
             count => format!(" ({count} more in 'swarmctl doctor')"),
         };
-        warnings.push(format!(
-            "service {service}: {}:{}/{} on node {} is already used by {}{others}, which keeps its \
-             traffic: stop it or publish another port",
+        let text = format!(
+            "{}:{}/{} on node {} is already used by {}{others}, which keeps its traffic: stop it or \
+             publish another port",
             format_host(&owner.host_ip),
             owner.port,
             protocol_name(owner.protocol()),
             node.trusted_name(),
             owner.name,
-        ));
+        );
+        warnings.push(Warning::new(PORT_IN_USE, text).of_service(service));
     }
     warnings.truncate(MAX_WARNINGS);
     warnings
@@ -93,7 +97,9 @@ mod tests {
         };
         let description = NodeDescription { port_owners: vec![owner], ..Default::default() };
         let node = Node { id: "n1".into(), description: Some(description), ..Node::default() };
-        let warn = |text| warnings("web", &parse_short(text).unwrap(), &[&node]).concat();
+        let warn = |text| {
+            crate::warning::lines(&warnings("web", &parse_short(text).unwrap(), &[&node])).concat()
+        };
 
         for text in ["80:80", "192.0.2.1:80:80", "192.0.2.0/24:80:80"] {
             let expected = "192.0.2.1:80/tcp on node n1 is already used by process nginx";

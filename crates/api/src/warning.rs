@@ -1,55 +1,77 @@
-//! Presents warnings to the user, with one line for each cause and one prefix on each line.
+//! Warnings about a change that was accepted.
 //!
-//! A warning about a service has the form `service NAME: CAUSE`. It needs no `warning:` prefix, and
-//! one that it has is not repeated.
+//! Code that finds, compares or groups warnings uses [`Warning`]. [`lines`] turns warnings into text
+//! as the last step. Responses carry these lines, and their receivers only display them.
 
 use std::collections::{BTreeSet, HashMap};
 
-const PREFIX: &str = "warning: ";
 /// Maximum number of services that one line names.
 const MAX_NAMES: usize = 10;
 
-/// Returns `text` with the prefix `warning:`.
-pub fn with_prefix(text: &str) -> String {
-    format!("{PREFIX}{}", without_prefix(text))
+/// The kind of a warning, declared as a constant next to the code that detects the condition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Code(pub &'static str);
+
+/// A condition that is valid, but probably unintended.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Warning {
+    pub code: Code,
+    /// Name of the affected service.
+    pub service: Option<String>,
+    /// What distinguishes two conditions with the same code and service, such as a volume's name.
+    pub object: Option<String>,
+    /// The cause, for display. It starts neither with `warning:` nor with the service's name.
+    pub text: String,
 }
 
-/// Returns `text` in the form that [`merge`] recognizes as a warning about `service`.
-pub fn about_service(service: &str, text: &str) -> String {
-    let text = without_prefix(text);
-    match split_service(text) {
-        Some(_) => text.to_owned(),
-        None => format!("service {service}: {text}"),
+impl Warning {
+    pub fn new(code: Code, text: impl Into<String>) -> Self {
+        Self { code, service: None, object: None, text: text.into() }
+    }
+
+    /// Sets [`Self::service`].
+    pub fn of_service(self, name: &str) -> Self {
+        Self { service: Some(name.to_owned()), ..self }
+    }
+
+    /// Sets [`Self::object`].
+    pub fn about(self, object: impl Into<String>) -> Self {
+        Self { object: Some(object.into()), ..self }
+    }
+
+    /// Returns whether both warnings report one condition, even if its description has changed.
+    pub fn is_same_condition(&self, other: &Self) -> bool {
+        self.code == other.code && self.service == other.service && self.object == other.object
     }
 }
 
-/// Returns one line for each cause, without the prefix, in the order of the first occurrences. For
-/// example, `service a: x` and `service b: x` become `x (2 services: a, b)`.
-pub fn merge(warnings: &[String]) -> Vec<String> {
-    let mut causes = Vec::new();
-    let mut services: HashMap<&str, BTreeSet<&str>> = HashMap::new();
+/// Returns one line for each cause, in the order of the first occurrences. A cause `x` becomes
+/// `service a: x` for one service, and `x (2 services: a, b)` for several.
+pub fn lines(warnings: &[Warning]) -> Vec<String> {
+    let mut causes: Vec<(&Warning, BTreeSet<&str>)> = Vec::new();
+    let mut indexes = HashMap::new();
     for warning in warnings {
-        let text = without_prefix(warning);
-        let (service, cause) = match split_service(text) {
-            Some((service, cause)) => (Some(service), cause),
-            None => (None, text),
-        };
-        if !services.contains_key(cause) {
-            causes.push(cause);
+        let index = *indexes.entry((warning.code.0, &warning.text)).or_insert(causes.len());
+        if index == causes.len() {
+            causes.push((warning, BTreeSet::new()));
         }
-        services.entry(cause).or_default().extend(service);
+        causes[index].1.extend(warning.service.as_deref());
     }
 
     let mut lines = Vec::new();
-    for cause in causes {
-        let names = Vec::from_iter(services.remove(cause).unwrap_or_default());
-        lines.push(match names.as_slice() {
-            [] => cause.to_owned(),
-            [name] => format!("service {name}: {cause}"),
-            _ => format!("{cause} ({})", count_services(&names)),
+    for (Warning { text, .. }, services) in causes {
+        lines.push(match Vec::from_iter(services).as_slice() {
+            [] => text.clone(),
+            [name] => format!("service {name}: {text}"),
+            names => format!("{text} ({})", count_services(names)),
         });
     }
     lines
+}
+
+/// Returns a line with the prefix `warning:`.
+pub fn with_prefix(line: &str) -> String {
+    format!("warning: {line}")
 }
 
 /// Counts and names services, as in `3 services: api, db, web`.
@@ -63,43 +85,39 @@ pub fn count_services(names: &[&str]) -> String {
     }
 }
 
-fn without_prefix(text: &str) -> &str {
-    text.strip_prefix(PREFIX).unwrap_or(text)
-}
-
-/// Splits `service NAME: CAUSE` into the name and the cause.
-fn split_service(text: &str) -> Option<(&str, &str)> {
-    let (name, cause) = text.strip_prefix("service ")?.split_once(": ")?;
-    (!name.contains(' ')).then_some((name, cause))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    #[test]
-    fn warning_has_the_prefix_once() {
-        assert_eq!(with_prefix("x"), "warning: x");
-        assert_eq!(with_prefix("warning: x"), "warning: x");
-    }
+    const PENDING: Code = Code("pending");
+    const LATE: Code = Code("late");
 
     #[test]
     fn merges_the_warnings_that_have_one_cause() {
         let warnings = [
-            "service b: no node: pending",
-            "warning: service c runs late: see above",
-            "warning: service a: no node: pending",
-            "service c runs late: see above",
-            "service a: other",
+            Warning::new(PENDING, "no node: pending").of_service("b"),
+            Warning::new(LATE, "the stack runs late"),
+            Warning::new(PENDING, "no node: pending").of_service("a"),
+            Warning::new(LATE, "the stack runs late"),
+            Warning::new(LATE, "other").of_service("a"),
         ];
         assert_eq!(
-            merge(&warnings.map(String::from)),
-            [
-                "no node: pending (2 services: a, b)",
-                "service c runs late: see above",
-                "service a: other"
-            ]
+            lines(&warnings),
+            ["no node: pending (2 services: a, b)", "the stack runs late", "service a: other"]
         );
+    }
+
+    #[test]
+    fn text_that_looks_like_a_subject_does_not_replace_the_service() {
+        let warning = Warning::new(LATE, "service db: is missing").of_service("web");
+        assert_eq!(lines(&[warning]), ["service web: service db: is missing"]);
+    }
+
+    #[test]
+    fn condition_does_not_depend_on_its_text() {
+        let warning = |text, object| Warning::new(LATE, text).of_service("web").about(object);
+        assert!(warning("by 1s", "a").is_same_condition(&warning("by 2s", "a")));
+        assert!(!warning("by 1s", "a").is_same_condition(&warning("by 1s", "b")));
     }
 
     #[test]

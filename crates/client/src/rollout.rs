@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use swarm_api::object::Stored;
 use swarm_api::rollout_status::State;
+use swarm_api::warning::{self, Warning};
 use swarm_api::{Filters, Node, Revision, Service, Task, Volume, port_owner};
 use swarm_rpc::{GetCanaryRequest, ListNodesRequest, ListServicesRequest};
 use swarm_spec::volume::claim::find_mount;
@@ -23,6 +24,8 @@ use crate::call::{RETRY_CALLBACK_DELAY, RETRY_TIMEOUT};
 use crate::{CallError, Client, call};
 
 pub use progress::{Progress, Slot, Status, WaitTarget};
+
+const CONVERGED: warning::Code = warning::Code("converged-with-reason");
 
 /// Maximum interval between evaluations, which advance the monitor period and the timeouts.
 const TICK_INTERVAL: Duration = Duration::from_millis(200);
@@ -180,10 +183,10 @@ impl Waiter {
                 && rollout.state() == State::Converged
                 && !rollout.reason.is_empty()
             {
-                warnings.push(swarm_api::warning::about_service(&target.name, &rollout.reason));
+                warnings.push(Warning::new(CONVERGED, &rollout.reason).of_service(&target.name));
             }
         }
-        warnings
+        warning::lines(&warnings)
     }
 
     /// Returns the name of each service that was changed and has converged, with the evidence for
@@ -225,7 +228,7 @@ impl Waiter {
         for service in services {
             warnings.extend(port_owner::warnings(service.name(), service.ports(), &nodes));
         }
-        warnings
+        warning::lines(&warnings)
     }
 
     /// Waits until the progress may have changed. Returns `false`, without waiting, if all rollouts

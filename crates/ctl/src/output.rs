@@ -53,15 +53,15 @@ pub fn warning(text: impl Display) {
     diagnostic(swarm_api::warning::with_prefix(&text.to_string()));
 }
 
-/// Prints warnings to stderr, with one line for each cause. Leaves out those that an earlier call
-/// has printed, because a deployment checks some conditions both before and after its wait.
+/// Prints the lines of warnings to stderr. Leaves out those that an earlier call has printed,
+/// because a deployment checks some conditions both before and after its wait.
 pub fn warnings(all: &[String]) {
     static PRINTED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
 
-    let mut new = all.to_vec();
-    new.retain(|text| PRINTED.lock().insert(text.clone()));
-    for text in swarm_api::warning::merge(&new) {
-        warning(text);
+    for line in all {
+        if PRINTED.lock().insert(line.clone()) {
+            warning(line);
+        }
     }
 }
 

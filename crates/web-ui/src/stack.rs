@@ -151,9 +151,9 @@ pub fn latest_revision(stack: &GetStackResponse) -> u64 {
 
 /// Appends the managers' warnings to a status message.
 pub fn with_warnings(mut message: String, warnings: &[String]) -> String {
-    for text in swarm_api::warning::merge(warnings) {
+    for line in warnings {
         message.push_str("; ");
-        message.push_str(&swarm_api::warning::with_prefix(&text));
+        message.push_str(&swarm_api::warning::with_prefix(line));
     }
     message
 }

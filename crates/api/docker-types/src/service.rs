@@ -109,9 +109,8 @@ impl ServiceResponse {
     /// Creates a response. An empty list of warnings is encoded as `null`, like a nil slice in Go.
     /// The Docker CLI prints the warnings of a service as they are, so each gets its prefix here.
     pub fn new(id: String, warnings: Vec<String>) -> Self {
-        let merged = swarm_api::warning::merge(&warnings);
         let lines: Vec<String> =
-            merged.iter().map(|text| swarm_api::warning::with_prefix(text)).collect();
+            warnings.iter().map(|text| swarm_api::warning::with_prefix(text)).collect();
         Self { id, warnings: crate::non_empty(lines) }
     }
 }

@@ -10,6 +10,7 @@ use swarm_api::object::Stored;
 use swarm_api::readiness::ContainerPort::Tcp;
 use swarm_api::route::effective_routes;
 use swarm_api::time::UnixTime;
+use swarm_api::warning::{self, Code, Warning};
 use swarm_api::{
     Certificate, Cluster, HttpBackend, HttpRoute, Node, RouteEndpoint, RouteState, RouteStatus,
     Service, Task, certificate,
@@ -21,6 +22,10 @@ use swarm_raft_store::View;
 use swarm_route_state::has_routers;
 use swarm_rpc::{ListRoutesRequest, ListRoutesResponse};
 use swarm_spec::route::{AuthResolver, redact_route};
+
+const IGNORED_LABEL: Code = Code("ignored-traefik-label");
+const FORWARD_AUTH: Code = Code("forward-auth");
+const PROXY: Code = Code("http-proxy");
 
 /// Maximum number of nodes whose proxy errors are reported as warnings.
 const MAX_PROXY_WARNINGS: usize = 5;
@@ -178,9 +183,12 @@ fn label_warnings(service: &Service) -> &[String] {
 }
 
 /// Returns the warnings about the Traefik labels of a service, each with the name of the service.
-fn named_label_warnings(service: &Service) -> Vec<String> {
-    let name = service.name();
-    label_warnings(service).iter().map(|warning| format!("service {name}: {warning}")).collect()
+fn named_label_warnings(service: &Service) -> Vec<Warning> {
+    // A service stores only a line for each label that it ignores, so the line identifies the label.
+    let lines = label_warnings(service).iter();
+    lines
+        .map(|line| Warning::new(IGNORED_LABEL, line).of_service(service.name()).about(line))
+        .collect()
 }
 
 /// Returns the problems of a route and its certificate. The reason that a Traefik router is
@@ -225,6 +233,7 @@ pub async fn list(
     services.sort_by_key(|service| service.name());
 
     let mut response = ListRoutesResponse::default();
+    let mut of_labels = Vec::new();
     for service in services {
         for mut status in inspector.statuses(service, now, request.include_endpoints) {
             let name = status.route.as_ref().map(HttpRoute::name).unwrap_or_default();
@@ -238,9 +247,10 @@ pub async fn list(
                 [own.as_slice(), label_warnings(service), of_proxies.as_slice()].concat();
             response.routes.push(status);
         }
-        response.warnings.extend(named_label_warnings(service));
+        of_labels.extend(named_label_warnings(service));
     }
     response.warnings.dedup();
+    response.warnings.extend(warning::lines(&of_labels));
 
     if response.routes.is_empty() {
         // Only an empty list has the hint, because the labels may be meant for a Traefik instance.
@@ -257,21 +267,21 @@ pub async fn list(
 }
 
 /// Returns the warnings about the routes and Traefik labels of a service that was just written.
-pub fn warnings(view: &View, service: &Service) -> Vec<String> {
+pub fn warnings(view: &View, service: &Service) -> Vec<Warning> {
     let inspector = Inspector::new(view);
     let routes = effective_routes(service);
 
-    let mut warnings = label_warnings(service).to_vec();
+    let mut warnings = named_label_warnings(service);
     for route in routes {
         if let Some(problem) = inspector.auth_problem(service, route) {
-            warnings.push(format!("route {}: {problem}", route.name()));
+            let text = format!("route {}: {problem}", route.name());
+            warnings.push(Warning::new(FORWARD_AUTH, text).about(route.name()));
         }
     }
     if !routes.is_empty() {
-        warnings.extend(proxy_warnings(view));
+        warnings.extend(proxy_warnings(view).into_iter().map(|text| Warning::new(PROXY, text)));
     }
-
-    warnings.iter().map(|warning| format!("service {}: {warning}", service.name())).collect()
+    warnings
 }
 
 /// Returns the warnings about the HTTP settings that an update of the cluster has changed.
@@ -289,7 +299,8 @@ pub fn settings_warnings(before: &View, after: &View) -> Vec<String> {
     if new.traefik_labels && !old.traefik_labels {
         let mut services: Vec<&Service> = after.all().collect();
         services.sort_by_key(|service| service.name());
-        warnings.extend(services.into_iter().flat_map(named_label_warnings));
+        let of_labels: Vec<Warning> = services.into_iter().flat_map(named_label_warnings).collect();
+        warnings.extend(warning::lines(&of_labels));
     }
     warnings
 }

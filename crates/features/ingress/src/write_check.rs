@@ -2,6 +2,7 @@
 
 use swarm_access::error::ApiError;
 use swarm_api::Service;
+use swarm_api::warning::Warning;
 use swarm_control::ControlContext;
 use swarm_control::write::{Locate, WriteCheck};
 use swarm_raft_store::{Transaction, View};
@@ -26,7 +27,7 @@ impl WriteCheck for IngressRules {
         certificate::check_writes(tx, context.clock.now())
     }
 
-    fn service_warnings(&self, view: &View, service: &Service) -> Vec<String> {
+    fn service_warnings(&self, view: &View, service: &Service) -> Vec<Warning> {
         route_status::warnings(view, service)
     }
 

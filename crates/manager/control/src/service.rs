@@ -121,7 +121,8 @@ pub async fn batch_update(
         services.push(view.resolve::<Service>(reference)?.clone());
     }
 
-    let warnings = warnings::for_change(context, &before_request, &view, &services);
+    let warnings =
+        warning::lines(&warnings::for_change(context, &before_request, &view, &services));
     let services = services.into_iter().map(redact::service).collect();
     Ok(BatchUpdateServicesResponse { services, warnings })
 }

@@ -15,7 +15,7 @@ pub fn render(response: &SimulateChangeResponse, source_diff: &Html) -> Html {
         None => (&[][..], &[][..]),
     };
     html! {
-        @for warning in swarm_api::warning::merge(warnings) { p.notice.warning { (warning) } }
+        @for warning in warnings { p.notice.warning { (warning) } }
         (comparison(changes, source_diff))
         section.panel { h2 { "Tasks" } (tasks(response)) }
     }

@@ -3,6 +3,7 @@
 
 use swarm_access::error::ApiError;
 use swarm_api::route::effective_routes;
+use swarm_api::warning::{Code, Warning};
 use swarm_api::{Network, NetworkRules, PortConfig, Service, ServiceSpec, port};
 use swarm_network_policy::{
     Direction, MAX_RULES, Policy, PolicyError, Port, Protocol, Rule, Selector,
@@ -14,6 +15,11 @@ use super::validate::invalid;
 /// Maximum sum of the allowed subnets of all published ports of a service. Every node stores them
 /// for each port.
 const MAX_PUBLISHED_SUBNETS: usize = 20_000;
+
+const CLOSED_PORT: Code = Code("policy-closes-port");
+const CLOSED_ROUTE: Code = Code("policy-closes-route");
+const UNKNOWN_SERVICES: Code = Code("policy-names-unknown-services");
+
 /// Maximum number of unknown services that a warning names.
 const MAX_REPORTED_NAMES: usize = 5;
 
@@ -105,34 +111,33 @@ fn find_bypass(view: &View, spec: &ServiceSpec) -> Option<String> {
 
 /// Warns about the ports and routes that the policy makes useless, and about rules for services
 /// that do not exist. Neither is an error: both deny connections, and may be intended or temporary.
-pub(super) fn warnings(view: &View, service: &Service) -> Vec<String> {
+pub(super) fn warnings(view: &View, service: &Service) -> Vec<Warning> {
     let Some(Ok(policy)) = service.spec.as_ref().map(parse) else { return Vec::new() };
 
     let mut warnings = Vec::new();
     warnings.extend(closed_port(&policy, service));
     warnings.extend(closed_route(&policy, service));
     warnings.extend(unknown_services(view, &policy));
-
-    let name = service.spec_name();
-    warnings.iter().map(|warning| format!("service {name}: {warning}")).collect()
+    warnings
 }
 
-fn closed_port(policy: &Policy, service: &Service) -> Option<String> {
+fn closed_port(policy: &Policy, service: &Service) -> Option<Warning> {
     for port in service.ports() {
         let allow = port.allowed_clients().ok()?;
         let clients = policy.published_clients(target_of(port)?, &allow);
         if clients.is_some_and(|subnets| subnets.is_empty()) {
             let target = format!("{}/{}", port.target, port::protocol_name(port.protocol()));
-            return Some(format!(
+            let text = format!(
                 "port {target} is published, but no client may connect: add the ingress rule \
                  cidr=CIDR,port={target}"
-            ));
+            );
+            return Some(Warning::new(CLOSED_PORT, text).about(target));
         }
     }
     None
 }
 
-fn closed_route(policy: &Policy, service: &Service) -> Option<String> {
+fn closed_route(policy: &Policy, service: &Service) -> Option<Warning> {
     let rules = policy.ingress.as_ref()?;
     for route in effective_routes(service) {
         let port = Port { protocol: Protocol::Tcp, number: route.port.try_into().ok()? };
@@ -140,17 +145,18 @@ fn closed_route(policy: &Policy, service: &Service) -> Option<String> {
             matches!(rule.peer, Selector::Any | Selector::Proxy) && rule.covers(Some(port))
         });
         if !is_allowed {
-            return Some(format!(
+            let text = format!(
                 "the HTTP proxy may not connect, so route {} will fail: add the ingress rule \
                  proxy,port={}",
                 route.host, route.port
-            ));
+            );
+            return Some(Warning::new(CLOSED_ROUTE, text).about(route.name()));
         }
     }
     None
 }
 
-fn unknown_services(view: &View, policy: &Policy) -> Option<String> {
+fn unknown_services(view: &View, policy: &Policy) -> Option<Warning> {
     let mut names = Vec::new();
     for direction in [Direction::Ingress, Direction::Egress] {
         for rule in policy.rules(direction).unwrap_or_default() {
@@ -167,7 +173,10 @@ fn unknown_services(view: &View, policy: &Policy) -> Option<String> {
     if names.is_empty() {
         return None;
     }
-    Some(format!("the network policy names services that do not exist: {}", names.join(", ")))
+
+    let names = names.join(", ");
+    let text = format!("the network policy names services that do not exist: {names}");
+    Some(Warning::new(UNKNOWN_SERVICES, text).about(names))
 }
 
 #[cfg(test)]
@@ -233,7 +242,8 @@ mod tests {
         let warnings_for = |rules: &[&str]| {
             let routes = vec![HttpRoute { port: 81, ..HttpRoute::default() }];
             let spec = Some(ServiceSpec { routes, ..spec(rules, &["8080:80"]) });
-            warnings(&View::default(), &Service { spec, ..Service::default() }).join("\n")
+            let service = Service { spec, ..Service::default() };
+            swarm_api::warning::lines(&warnings(&View::default(), &service)).join("\n")
         };
 
         assert_eq!(warnings_for(&["cidr=10.0.0.0/8,port=80", "proxy"]), "");

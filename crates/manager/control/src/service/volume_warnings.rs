@@ -29,7 +29,7 @@ pub fn for_new_sharing(before: &View, after: &View) -> Vec<String> {
         if conflict.has_unconfirmed_writers() && !conflict.exceeds_node_limit() {
             let volume = &conflict.claim.name;
             warnings.push(format!(
-                "warning: {} replicas of service {} write to the same volume {volume}, which \
+                "{} replicas of service {} write to the same volume {volume}, which \
                  corrupts a database. For one volume per replica, name the volume \
                  {volume}{{{{.Task.SlotSuffix}}}}. If sharing is intended, add the volume label \
                  swarm.sharing=all.",
@@ -125,7 +125,7 @@ fn move_warnings(view: &View, service: &Service, now: UnixTime) -> Vec<String> {
     let mut warnings = Vec::new();
     for volume in &volumes {
         let mut warning = format!(
-            "warning: volume {} ({}) will move from node {} to node {}, because service {} needs \
+            "volume {} ({}) will move from node {} to node {}, because service {} needs \
              it there.",
             volume.name(),
             format_decimal(volume.size_bytes),
@@ -277,7 +277,7 @@ fn replaced_volume_warning(
     }
 
     Some(format!(
-        "warning: service {} starts with the new, empty volume {name} at {target}. Its data stays \
+        "service {} starts with the new, empty volume {name} at {target}. Its data stays \
          in the volume {replaced}. To keep the data for the first replica, use the name \
          {replaced}{{{{.Task.SlotSuffix}}}}.",
         service.name()

@@ -7,6 +7,7 @@
 use swarm_api::constraint::Constraint;
 use swarm_api::object::Stored;
 use swarm_api::time::{to_std, to_std_or};
+use swarm_api::warning::{Code, Warning};
 use swarm_api::*;
 use swarm_orchestrator::meets_constraints;
 use swarm_raft_store::View;
@@ -15,51 +16,74 @@ use swarm_spec::runnable;
 use super::{canary, volume_warnings};
 use crate::context::ControlContext;
 
+const UNMET_CONSTRAINT: Code = Code("unmet-constraint");
+const UNRUNNABLE: Code = Code("unrunnable");
+const TRUST_VIOLATION: Code = Code("trust-violation");
+const DAEMON_PORT: Code = Code("daemon-port");
+const BLOCKED_FORWARDING: Code = Code("blocked-forwarding");
+const DOWN_NODES: Code = Code("down-nodes");
+const UPDATE_DOWNTIME: Code = Code("update-downtime");
+const SKIPPED_CANARY: Code = Code("skipped-canary");
+const INEFFECTIVE_SPREAD: Code = Code("ineffective-spread");
+const UNREACHABLE_RESTART_LIMIT: Code = Code("unreachable-restart-limit");
+const IGNORED_NETWORK_OPTION: Code = Code("ignored-network-option");
+const NO_TARGET_PORT: Code = Code("no-target-port");
+const VOLUME: Code = Code("volume");
+
 /// Returns the warnings about `services`, which were written between `before` and `after`.
 pub fn for_change<'a>(
     context: &ControlContext,
     before: &View,
     after: &View,
     services: impl IntoIterator<Item = &'a Service>,
-) -> Vec<String> {
-    let mut warnings = volume_warnings::for_new_sharing(before, after);
+) -> Vec<Warning> {
+    let mut warnings = volume_notes(volume_warnings::for_new_sharing(before, after));
     for service in services {
         let mut own = obstacles(after, service);
-        own.extend(conditions(context, after, service));
-        own.extend(update_downtime(before, service));
-        own.extend(canary::warning(before, service));
-        let mut all = name_service(service, &own);
-        all.extend(volume_warnings::for_change(context, before, service));
+        own.extend(new_conditions(context, before, after, service));
+        own.extend(with_code(UPDATE_DOWNTIME, update_downtime(before, service)));
+        own.extend(with_code(SKIPPED_CANARY, canary::warning(before, service)));
+        warnings.extend(own.into_iter().map(|warning| warning.of_service(service.name())));
 
-        // Writing the old service again would change nothing, so its warnings are those about the
-        // conditions that already exist.
-        if let Some(old) = before.get::<Service>(service.id()) {
-            let mut known = volume_warnings::for_change(context, before, old);
-            known.extend(name_service(old, &conditions(context, before, old)));
-            all.retain(|text| !known.contains(text));
-        }
-        warnings.extend(all);
+        warnings.extend(new_volume_notes(context, before, service));
     }
     warnings
 }
 
-fn name_service(service: &Service, warnings: &[String]) -> Vec<String> {
-    warnings.iter().map(|text| warning::about_service(service.name(), text)).collect()
+fn with_code(code: Code, texts: impl IntoIterator<Item = String>) -> impl Iterator<Item = Warning> {
+    texts.into_iter().map(move |text| Warning::new(code, text))
+}
+
+fn volume_notes(texts: Vec<String>) -> Vec<Warning> {
+    with_code(VOLUME, texts).collect()
+}
+
+fn new_volume_notes(context: &ControlContext, before: &View, service: &Service) -> Vec<Warning> {
+    let mut notes = volume_warnings::for_change(context, before, service);
+
+    // Writing the old service again would change nothing, so its notes are those about the
+    // conditions that already exist.
+    if let Some(old) = before.get::<Service>(service.id()) {
+        let known = volume_warnings::for_change(context, before, old);
+        notes.retain(|note| !known.contains(note));
+    }
+    volume_notes(notes)
 }
 
 /// Returns the warnings that every change of the service repeats.
-fn obstacles(view: &View, service: &Service) -> Vec<String> {
+fn obstacles(view: &View, service: &Service) -> Vec<Warning> {
     let Some(task) = service.task_spec() else { return Vec::new() };
     let placement = task.placement.clone().unwrap_or_default();
     let ports = service.spec.as_ref().map_or(&[][..], ServiceSpec::ports);
 
-    let mut warnings = unmet_constraints(view, &placement.constraints);
+    let mut warnings = Vec::new();
+    warnings.extend(with_code(UNMET_CONSTRAINT, unmet_constraints(view, &placement.constraints)));
     if let Err(error) = runnable::check(task, ports) {
-        warnings.push(format!("{error}: tasks will be rejected"));
+        warnings.push(Warning::new(UNRUNNABLE, format!("{error}: tasks will be rejected")));
     }
-    warnings.extend(down_nodes(view, service));
-    warnings.extend(trust_violations(view, service));
-    warnings.extend(super::ports::daemon_port_warning(view, service));
+    warnings.extend(with_code(DOWN_NODES, down_nodes(view, service)));
+    warnings.extend(with_code(TRUST_VIOLATION, trust_violations(view, service)));
+    warnings.extend(with_code(DAEMON_PORT, super::ports::daemon_port_warning(view, service)));
 
     // During a handover, Docker is expected to have the ports.
     let is_handover =
@@ -69,25 +93,44 @@ fn obstacles(view: &View, service: &Service) -> Vec<String> {
         warnings.extend(port_owner::warnings(service.name(), service.ports(), &nodes));
     }
     if !ports.is_empty() {
-        warnings.extend(blocked_forwarding(view));
+        warnings.extend(with_code(BLOCKED_FORWARDING, blocked_forwarding(view)));
     }
     warnings
 }
 
+/// Returns the [`conditions`] that the service did not have before the change.
+fn new_conditions(
+    context: &ControlContext,
+    before: &View,
+    after: &View,
+    service: &Service,
+) -> Vec<Warning> {
+    let old = before.get::<Service>(service.id());
+    let known = old.map(|old| conditions(context, before, old)).unwrap_or_default();
+
+    let mut warnings = conditions(context, after, service);
+    warnings.retain(|warning| !known.iter().any(|old| old.is_same_condition(warning)));
+    warnings
+}
+
 /// Returns the warnings that only the change that introduces them gets.
-fn conditions(context: &ControlContext, view: &View, service: &Service) -> Vec<String> {
+fn conditions(context: &ControlContext, view: &View, service: &Service) -> Vec<Warning> {
     let Some(task) = service.task_spec() else { return Vec::new() };
     let placement = task.placement.clone().unwrap_or_default();
     let ports = service.spec.as_ref().map_or(&[][..], ServiceSpec::ports);
 
     let mut warnings = Vec::new();
     for preference in &placement.preferences {
-        warnings.extend(ineffective_spread(view, &preference.spread));
+        if let Some(text) = ineffective_spread(view, &preference.spread) {
+            warnings.push(Warning::new(INEFFECTIVE_SPREAD, text).about(&preference.spread));
+        }
     }
-    warnings.extend(task.restart.as_ref().and_then(unreachable_restart_limit));
+    let restart_limit = task.restart.as_ref().and_then(unreachable_restart_limit);
+    warnings.extend(with_code(UNREACHABLE_RESTART_LIMIT, restart_limit));
     warnings.extend(ignored_options(view, &task.networks));
     if ports.iter().any(|port| port.target == 0) {
-        warnings.push("ports without a target port are not published".to_owned());
+        let text = "ports without a target port are not published";
+        warnings.push(Warning::new(NO_TARGET_PORT, text));
     }
 
     warnings.extend(super::network_policy::warnings(view, service));
@@ -123,11 +166,9 @@ fn update_downtime(before: &View, service: &Service) -> Option<String> {
         return None;
     }
 
-    Some(format!(
-        "service {}: updates stop its only task first, so requests can fail: use --update-order \
-         start-first",
-        new.name()
-    ))
+    let text =
+        "updates stop its only task first, so requests can fail: use --update-order start-first";
+    Some(text.to_owned())
 }
 
 /// Names the nodes that a deployment of a global service skips because they are down.
@@ -200,12 +241,14 @@ fn unmet_constraints(view: &View, constraints: &[String]) -> Vec<String> {
 }
 
 /// Warns about network driver options that have no effect.
-fn ignored_options(view: &View, networks: &[NetworkAttachmentConfig]) -> Vec<String> {
+fn ignored_options(view: &View, networks: &[NetworkAttachmentConfig]) -> Vec<Warning> {
     let mut warnings = Vec::new();
     for network in networks {
         let name = view.get::<Network>(network.network_id()).map_or("", Network::spec_name);
         for key in network.driver_opts.keys() {
-            warnings.push(format!("network {name}: driver option {key} has no effect"));
+            let text = format!("network {name}: driver option {key} has no effect");
+            let option = format!("{}/{key}", network.target);
+            warnings.push(Warning::new(IGNORED_NETWORK_OPTION, text).about(option));
         }
     }
     warnings

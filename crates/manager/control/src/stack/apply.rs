@@ -187,7 +187,7 @@ fn add_service_warnings(
     let StackResult { services, warnings, .. } = result;
     let changed = services.iter().filter(|service| service.action.is_some());
     let stored = changed.filter_map(|service| after.get::<Service>(Id::new(&service.id)));
-    warnings.extend(service::warnings::for_change(context, before, after, stored));
+    warnings.extend(warning::lines(&service::warnings::for_change(context, before, after, stored)));
 }
 
 /// Writes the declared objects. Services come last, because they refer to the others.

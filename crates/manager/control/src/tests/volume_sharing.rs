@@ -161,7 +161,7 @@ async fn sidecar_announces_the_move_of_the_smaller_volume() {
     let request = CreateServiceRequest { spec, ..Default::default() };
     let warnings = service::create(&context, request).await.unwrap().warnings;
 
-    let expected = "warning: volume data (4kB) will move from node a to node b, because service \
+    let expected = "volume data (4kB) will move from node a to node b, because service \
                     backup needs it there. These services stop briefly and move with it: db.";
     assert_eq!(warnings, [expected]);
 

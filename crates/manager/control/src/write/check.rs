@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use swarm_access::error::ApiError;
 use swarm_api::Service;
+use swarm_api::warning::Warning;
 use swarm_raft_store::{Transaction, View};
 
 use super::admission::{ImageAdmission, NoAdmission};
@@ -39,8 +40,9 @@ pub trait WriteCheck: Send + Sync + 'static {
         Ok(())
     }
 
-    /// Returns warnings for the response about a service that was written.
-    fn service_warnings(&self, _view: &View, _service: &Service) -> Vec<String> {
+    /// Returns warnings for the response about a service that was written. The caller names the
+    /// service, and leaves out the conditions that the service already had.
+    fn service_warnings(&self, _view: &View, _service: &Service) -> Vec<Warning> {
         Vec::new()
     }
 
