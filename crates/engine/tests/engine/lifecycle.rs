@@ -246,6 +246,30 @@ async fn init_reaps_orphans_and_forwards_signals() {
     node.remove_all_containers().await;
 }
 
+/// PostgreSQL as PID 1 would take the exit of such a process for a crash.
+#[tokio::test]
+#[ignore = "needs root"]
+async fn background_process_of_an_exec_never_becomes_a_child_of_pid_1() {
+    let node = node().await;
+    let container = node.run(sh("exec sleep 1000")).await;
+    let exec = async |script: &str| {
+        let cmd = ["sh", "-c", script].map(str::to_owned).to_vec();
+        let exec = node.engine.exec(&container.id, ExecSpec { cmd, ..ExecSpec::default() });
+        let result = tokio::time::timeout(STEP_TIMEOUT, exec).await.unwrap().unwrap();
+        (result.code, String::from_utf8(result.output).unwrap().trim().to_owned())
+    };
+
+    let (code, orphan) = exec("sleep 1000 >/dev/null 2>&1 & echo $!; exit 3").await;
+    assert_eq!(code, 3);
+    let (_, parent) = exec(&format!("cut -d' ' -f4 /proc/{orphan}/stat")).await;
+    assert_eq!(exec(&format!("cat /proc/{parent}/comm")).await.1, "reaper");
+
+    let wait_for_reaper =
+        format!("kill {orphan}; while [ -e /proc/{parent} ]; do sleep 0.05; done");
+    assert_eq!(exec(&wait_for_reaper).await.0, 0);
+    node.remove_all_containers().await;
+}
+
 #[tokio::test]
 #[ignore = "needs root"]
 async fn restart_preserves_files() {

@@ -48,6 +48,8 @@ pub struct SpawnedExec {
     pub has_terminal: bool,
     /// Whether `pid` is the [`reaper`] of the command.
     pub is_reaper: bool,
+    /// Receives the exit code from a reaper that outlives the command.
+    pub exit_pipe: Option<OwnedFd>,
     /// The command, if `pid` only represents it on the host.
     pub sandboxed: Option<oci::exec::SandboxProcess>,
 }
@@ -58,9 +60,11 @@ const STATUS_FD: RawFd = 3;
 const PID_FD: RawFd = 4;
 /// Descriptor of the socket used to register the seccomp listener.
 const NOTIFIER_FD: RawFd = 5;
-/// Number of descriptors that the helper keeps: the standard streams, [`STATUS_FD`], [`PID_FD`] and
-/// [`NOTIFIER_FD`].
-const KEPT_DESCRIPTORS: usize = 6;
+/// Descriptor of the pipe on which the [`reaper`] reports the command's exit code.
+const EXIT_FD: RawFd = 6;
+/// Number of descriptors that the helper keeps: the standard streams, [`STATUS_FD`], [`PID_FD`],
+/// [`NOTIFIER_FD`] and [`EXIT_FD`].
+const KEPT_DESCRIPTORS: usize = 7;
 
 /// Timeout for creating the exec process, in milliseconds. Without it, a frozen container or a
 /// working directory on an unreachable server would block the shim and prevent the container from
@@ -107,14 +111,16 @@ pub fn spawn(
         matches!(kind, ExecKind::Command(_)) && uses_reaper(&read_plan::<Plan>(target.dir)?);
     let terminal_size = options.and_then(|options| options.terminal);
     let has_terminal = terminal_size.is_some();
+    let (exit_read, exit_write) = pipe()?;
+    let exit_pipe = is_reaper.then_some(exit_read);
     let spawned = |pid, status_pipe, streams| {
         let sandboxed = target.runtime.and_then(Driver::last_sandbox_process);
-        SpawnedExec { pid, status_pipe, streams, has_terminal, is_reaper, sandboxed }
+        SpawnedExec { pid, status_pipe, streams, has_terminal, is_reaper, exit_pipe, sandboxed }
     };
 
     if has_terminal {
         let (child_stdio, socket) = stdio::terminal_socket()?;
-        let (pid, status_pipe) = start(target, kind, child_stdio, terminal_size)?;
+        let (pid, status_pipe) = start(target, kind, child_stdio, terminal_size, &exit_write)?;
         let Some(parent_stdio) = receive_terminal(&socket) else {
             let _ = kill(pid, Signal::SIGKILL);
             return Err(failure("failed to receive the exec terminal"));
@@ -125,7 +131,7 @@ pub fn spawn(
     let with_input = options.is_some_and(|options| options.stdin);
     let separate_stderr = options.is_some();
     let (child_stdio, parent_stdio) = pipes(with_input, separate_stderr)?;
-    let (pid, status_pipe) = start(target, kind, child_stdio, terminal_size)?;
+    let (pid, status_pipe) = start(target, kind, child_stdio, terminal_size, &exit_write)?;
     Ok(spawned(pid, status_pipe, parent_stdio))
 }
 
@@ -135,6 +141,7 @@ fn start(
     kind: ExecKind<'_>,
     child_stdio: ChildStdio,
     terminal_size: Option<TerminalSize>,
+    exit_pipe: &OwnedFd,
 ) -> Result<(Pid, OwnedFd), Failure> {
     if let Some(runtime) = target.runtime {
         return runtime.exec(target.dir, kind, child_stdio, terminal_size);
@@ -147,7 +154,15 @@ fn start(
     let helper = match unsafe { nix::unistd::fork() }.context("fork")? {
         ForkResult::Child => {
             let [stdin, stdout, stderr] = &child_stdio;
-            let fds = [stdin, stdout, stderr, &status_write, &pid_write, target.notifier_socket];
+            let fds = [
+                stdin,
+                stdout,
+                stderr,
+                &status_write,
+                &pid_write,
+                target.notifier_socket,
+                exit_pipe,
+            ];
             let privileges = match kind {
                 ExecKind::Command(command) if command.privileged => Privileges::All,
                 ExecKind::Command(_) => Privileges::Container,
@@ -206,7 +221,7 @@ pub fn resolve_user(target: &ExecTarget<'_>, name: &str) -> Result<(), Failure> 
     let helper = match unsafe { nix::unistd::fork() }.context("fork")? {
         ForkResult::Child => {
             // `join_container` expects one descriptor for each number that it assigns. This helper
-            // only writes to `STATUS_FD`, so the status pipe also stands in for the other five.
+            // only writes to `STATUS_FD`, so the status pipe also stands in for the others.
             let fds = [&status_write; KEPT_DESCRIPTORS];
             if let Err(err) = join_container(target, Privileges::Shim, fds) {
                 exit_with_failure(status_write.as_raw_fd(), &err);
@@ -251,7 +266,7 @@ pub(super) fn reported_failure(status: OwnedFd) -> Failure {
 }
 
 /// Joins the container's cgroup and namespaces. This process remains invisible to the container
-/// because only its children enter the PID namespace. Renumbers `fds` to 0 through [`NOTIFIER_FD`]
+/// because only its children enter the PID namespace. Renumbers `fds` to 0 through [`EXIT_FD`]
 /// and closes all other descriptors.
 fn join_container(
     target: &ExecTarget<'_>,
@@ -402,7 +417,7 @@ fn fork_under_reaper() {
         exit_with_failure(STATUS_FD, &failure(format!("failed to become subreaper: {error}")));
     }
     if let ForkResult::Parent { child } = fork_or_exit() {
-        reaper::run(child)
+        reaper::run(child, EXIT_FD)
     }
 
     let _ = nix::unistd::setsid();

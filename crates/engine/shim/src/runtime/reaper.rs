@@ -1,14 +1,17 @@
 //! The parent of an exec process inside the container.
 //!
-//! If a shell is killed together with its child, the kernel hands that child to PID 1 of the
-//! container. PostgreSQL takes any child that died of a signal for a crashed backend, and restarts.
-//! The *reaper* is a subreaper between the shim and the command, so it receives those children
-//! instead. The shim cannot do this itself, because orphans never leave their PID namespace.
+//! The kernel hands an orphan to PID 1 of the container: the child of a shell that was killed, or a
+//! process that a command has left in the background. PostgreSQL takes any child that fails for a
+//! crashed backend, and restarts. The *reaper* is a subreaper between the shim and the command, so it
+//! receives the orphans instead. The shim cannot do this itself, because orphans never leave their
+//! PID namespace.
 //!
-//! The reaper has the confinement of the command and no descriptors, and exits with the command's
-//! code. Processes that a command leaves in the background on purpose go to PID 1, as in Docker.
+//! The reaper has the confinement of the command, and exits with the command's code after its last
+//! descendant. If descendants outlive the command, the reaper first writes that code to the *exit
+//! pipe*, its only descriptor, so that the command's client does not wait for them.
 
 use std::ffi::CStr;
+use std::os::fd::RawFd;
 use std::time::{Duration, Instant};
 
 use nix::errno::Errno;
@@ -44,46 +47,45 @@ pub fn block_signals() {
 }
 
 /// Supervises `command`, a child of this process, which must be a subreaper.
-pub fn run(command: Pid) -> ! {
+pub fn run(command: Pid, exit_pipe: RawFd) -> ! {
     // Copies of the streams and the status pipe would keep their readers from seeing the end.
-    // SAFETY: the descriptors are no longer in use, and this process exits without running
-    // destructors.
-    unsafe { libc::syscall(libc::SYS_close_range, 0_u32, u32::MAX, 0_u32) };
+    let kept = exit_pipe.unsigned_abs();
+    for (first, last) in [(0, kept - 1), (kept + 1, u32::MAX)] {
+        // SAFETY: the descriptors are no longer in use, and this process exits without running
+        // destructors.
+        unsafe { libc::syscall(libc::SYS_close_range, first, last, 0_u32) };
+    }
     release_resources(&[]);
 
     let mut reaper = Reaper { command, code: None };
     let signals: SigSet = [Signal::SIGCHLD, KILL_REQUEST, HANGUP_REQUEST].into_iter().collect();
-    let mut is_hung_up = false;
+    let mut exit_pipe = Some(exit_pipe);
 
     loop {
         match signals.wait() {
-            Ok(KILL_REQUEST) => {
-                reaper.signal_command(Signal::SIGKILL);
-                reaper.drain(|| {
-                    kill_children();
-                    true
-                });
-                exit(SIGNAL_EXIT_OFFSET + Signal::SIGKILL as i32);
-            }
-            Ok(HANGUP_REQUEST) => {
-                is_hung_up = true;
-                reaper.signal_command(Signal::SIGHUP);
-            }
+            Ok(KILL_REQUEST) => reaper.kill_all(),
+            Ok(HANGUP_REQUEST) => reaper.signal_command(Signal::SIGHUP),
             _ => {}
         }
 
         let has_children = reaper.reap();
         let Some(code) = reaper.code else { continue };
+        if !has_children {
+            exit(code);
+        }
+        if let Some(pipe) = exit_pipe.take() {
+            report_exit(pipe, code);
+        }
+    }
+}
 
-        // No client waits after a hangup, so the reaper stays for as long as any descendant.
-        if is_hung_up && has_children {
-            continue;
-        }
-        // A signal such as Ctrl-C reaches the whole group, whose other members are about to exit.
-        if code > SIGNAL_EXIT_OFFSET {
-            reaper.drain(|| killpg(command, None::<Signal>).is_ok());
-        }
-        exit(code);
+/// Writes the exit code to the exit pipe, and closes the pipe.
+fn report_exit(pipe: RawFd, code: i32) {
+    let byte = [u8::try_from(code).unwrap_or(u8::MAX)];
+    // SAFETY: the buffer is valid for its length, and nothing else owns the open descriptor.
+    unsafe {
+        libc::write(pipe, byte.as_ptr().cast(), byte.len());
+        libc::close(pipe);
     }
 }
 
@@ -123,12 +125,16 @@ impl Reaper {
         }
     }
 
-    /// Reaps children until none remain, `should_continue` returns false, or the time is up.
-    fn drain(&mut self, should_continue: impl Fn() -> bool) {
+    /// Kills the command and its descendants, and reaps them until none remain or the time is up.
+    fn kill_all(&mut self) {
+        self.signal_command(Signal::SIGKILL);
+
         let deadline = Instant::now() + DRAIN_TIMEOUT;
-        while self.reap() && should_continue() && Instant::now() < deadline {
+        while self.reap() && Instant::now() < deadline {
+            kill_children();
             std::thread::sleep(DRAIN_INTERVAL);
         }
+        self.code = Some(SIGNAL_EXIT_OFFSET + Signal::SIGKILL as i32);
     }
 }
 

@@ -184,6 +184,7 @@ enum PollSource {
     Output(usize),
     Client(usize),
     ExecStatus(usize),
+    ExecExit(usize),
     /// Index of the exec process and index of its output.
     ExecOutput(usize, usize),
     Notifier(usize),
@@ -205,6 +206,7 @@ impl Server {
                 PollSource::Output(index) => self.read_output(index),
                 PollSource::Client(index) => self.serve_client(index, events),
                 PollSource::ExecStatus(index) => self.report_exec_status(index),
+                PollSource::ExecExit(index) => self.execs[index].read_exit_pipe(),
                 PollSource::ExecOutput(index, output) => self.read_exec_output(index, output),
                 PollSource::Notifier(index) => {
                     self.notifier.handle_event(index, events, &self.container);
@@ -214,6 +216,7 @@ impl Server {
 
         self.kill_if_lease_expired();
         self.thaw_if_overdue();
+        self.handle_reported_exits();
         self.reap();
         self.kill_expired_hooks();
         self.cleanup();
@@ -287,6 +290,9 @@ impl Server {
         for (index, exec) in self.execs.iter().enumerate() {
             if let Some(status) = &exec.status_pipe {
                 entries.push((PollSource::ExecStatus(index), poll_readable(status.as_fd())));
+            }
+            if let Some(pipe) = &exec.exit_pipe {
+                entries.push((PollSource::ExecExit(index), poll_readable(pipe.as_fd())));
             }
             if !self.should_read_output(exec) {
                 continue;

@@ -9,7 +9,7 @@ use nix::unistd::Pid;
 
 use super::client::ClientState;
 use super::{STDOUT_INDEX, Server, hook, max_drain_reads};
-use crate::exit::ExitStatus;
+use crate::exit::{ExitStatus, now_nanos};
 use crate::runtime::exec::{ExecKind, ExecTarget, SpawnedExec, resolve_user, spawn};
 use crate::runtime::oci::exec::SandboxProcess;
 use crate::runtime::pipe::{read_some, set_nonblocking};
@@ -31,11 +31,15 @@ pub enum OutputReader {
     Discard,
 }
 
-/// Exec process that has not been reaped.
+/// Exec process whose command has not ended.
 pub struct RunningExec {
     pub pid: Pid,
     /// Status pipe. `None` once it has been read.
     pub status_pipe: Option<OwnedFd>,
+    /// Exit pipe of the [`reaper`]. `None` without a reaper, and once it has been read.
+    pub exit_pipe: Option<OwnedFd>,
+    /// The code that was read from the exit pipe.
+    reported_code: Option<u8>,
     pub streams: ParentStdio,
     pub reader: OutputReader,
     has_terminal: bool,
@@ -45,15 +49,27 @@ pub struct RunningExec {
 
 impl RunningExec {
     fn new(running: SpawnedExec, reader: OutputReader) -> Option<Self> {
-        let SpawnedExec { pid, status_pipe, streams, has_terminal, is_reaper, sandboxed } = running;
+        let SpawnedExec {
+            pid,
+            status_pipe,
+            streams,
+            has_terminal,
+            is_reaper,
+            exit_pipe,
+            sandboxed,
+        } = running;
         for output in streams.outputs.iter().flatten() {
             set_nonblocking(output).ok()?;
         }
         // A container process may have obtained the write end and could keep it open indefinitely.
-        set_nonblocking(&status_pipe).ok()?;
+        for pipe in [&status_pipe].into_iter().chain(&exit_pipe) {
+            set_nonblocking(pipe).ok()?;
+        }
         Some(Self {
             pid,
             status_pipe: Some(status_pipe),
+            exit_pipe,
+            reported_code: None,
             streams,
             reader,
             has_terminal,
@@ -75,6 +91,13 @@ impl RunningExec {
             Ok(failure) => Some(Err(failure)),
             Err(_) => Some(Ok(())),
         }
+    }
+
+    /// Consumes the exit pipe. It has no data if the reaper exits together with the command.
+    pub fn read_exit_pipe(&mut self) {
+        let Some(pipe) = self.exit_pipe.take() else { return };
+        let mut code = [0];
+        self.reported_code = File::from(pipe).read_exact(&mut code).ok().map(|()| code[0]);
     }
 
     /// Reads from the output at index `output`. Returns `None` at EOF.
@@ -236,6 +259,16 @@ impl Server {
         let state = self.clients[client_index].state;
         for command in self.execs.iter_mut().filter(|c| state == ClientState::Exec(c.pid)) {
             command.reader = OutputReader::Discard;
+        }
+    }
+
+    /// Ends the commands whose reapers stay for the processes that remain in the background.
+    pub(super) fn handle_reported_exits(&mut self) {
+        for index in (0..self.execs.len()).rev() {
+            let Some(code) = self.execs[index].reported_code else { continue };
+            let status =
+                ExitStatus { code: code.into(), finished_at: now_nanos(), ..ExitStatus::default() };
+            self.handle_exec_exit(index, &status);
         }
     }
 
