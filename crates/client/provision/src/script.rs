@@ -50,6 +50,24 @@ mod tests {
     }
 
     #[test]
+    fn directory_that_cannot_be_listed_may_have_volume_copies() {
+        // Each case has what `ls` does for the directory of the volumes, and for that of the copies.
+        for (volumes, copies, is_empty) in [
+            ("true", "false", true),
+            ("echo .copies", "true", true),
+            ("echo .copies", "echo data.1", false),
+            ("echo .copies", "false", false),
+            ("false", "true", false),
+        ] {
+            let functions = include_str!("script/remove.sh");
+            let ls = format!("ls() {{ case $2 in */.copies) {copies} ;; *) {volumes} ;; esac; }}");
+            let script = format!("{functions}\n{ls}\nhas_no_volume_copies state");
+            let status = Command::new("sh").args(["-c", &script]).status().unwrap();
+            assert_eq!(status.code(), Some(i32::from(!is_empty)), "{volumes}, {copies}");
+        }
+    }
+
+    #[test]
     fn arguments_are_passed_verbatim() {
         let argument = "a 'b' \"$(c)\"; \\d `e`";
         let line = command_line(&["printf", "%s", argument]).unwrap();

@@ -73,10 +73,13 @@ installation_format() {
     fi
 }
 
-# Succeeds if the state directory $1 has copies that `volume ls` does not show, such as the data of a removed volume, or the
-# writes that a failover has lost.
-has_volume_copies() {
-    [ -d "$1/volumes/.copies" ] && [ -n "$(ls -A "$1/volumes/.copies")" ]
+# Succeeds only if the state directory $1 is known to have no copies that `volume ls` does not show, such as the data of a
+# removed volume, or the writes that a failover has lost. A directory that cannot be listed may have some.
+has_no_volume_copies() {
+    entries=$(ls -A "$1/volumes") || return
+    case $entries in
+    *.copies*) copies=$(ls -A "$1/volumes/.copies") && [ -z "$copies" ] ;;
+    esac
 }
 
 # Removes the package, and the default state directory if the daemon uses it and has no volumes. Prints what is kept.
@@ -96,7 +99,7 @@ uninstall() {
     rpm) output=$(rpm --erase swarmd 2>&1) ;;
     esac || fail "$output" || return
     remove_paths /run/swarmd "$daemon_log" "$sudo_rule" || return
-    if [ -n "$volumes" ] || has_volume_copies "$state_dir"; then
+    if [ -n "$volumes" ] || ! has_no_volume_copies "$state_dir"; then
         echo "$state_dir contains volumes and was not deleted"
     elif [ "$state_dir" != /var/lib/swarmd ]; then
         echo "$state_dir is not the default state directory and was not deleted"
