@@ -29,7 +29,7 @@ pub enum RegistryCommand {
     Create(create::CreateFlags),
     /// Remove the built-in registry, keeping its image volume
     Destroy(destroy::DestroyFlags),
-    /// Remove expired and untagged images that are not in use, and free their disk space
+    /// Remove expired images that are not in use, and free the disk space of removed images
     Gc(gc::GcFlags),
     /// Display the hostnames, certificate and credentials needed by external clients
     Inspect(inspect::InspectFlags),

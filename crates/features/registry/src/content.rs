@@ -41,7 +41,7 @@ pub async fn collect_garbage(
     context: &ControlContext,
     request: CollectRegistryGarbageRequest,
 ) -> Result<CollectRegistryGarbageResponse, ApiError> {
-    let garbage = collection::run(context, context, request.dry_run).await?;
+    let garbage = collection::run(context, context, request).await?;
     Ok(CollectRegistryGarbageResponse { garbage: Some(garbage) })
 }
 

@@ -10,7 +10,7 @@ use swarm_api::registry_content::{MAX_STORAGE_MESSAGE_SIZE, STORAGE_PATH};
 use swarm_api::{RegistryGarbage, TASK_LABEL, sanitize};
 use swarm_controller::clock::Clock;
 use swarm_engine::{ContainerState, Engine};
-use swarm_registry_storage::{Storage, StorageError};
+use swarm_registry_storage::{Storage, StorageError, Untagged};
 use swarm_rpc::registry_storage_server::{RegistryStorage, RegistryStorageServer};
 use swarm_rpc::{
     ExpireImagesRequest, ListRegistryImagesResponse, RegistryStorageRequest,
@@ -105,8 +105,10 @@ impl RegistryStorage for RegistryStorageService {
         &self,
         request: Request<ExpireImagesRequest>,
     ) -> Result<Response<RegistryGarbage>, Status> {
-        let ExpireImagesRequest { storage, rules, dry_run } = self.authorize(request)?;
-        let expire = move |storage: &Storage| storage.expire(&rules, dry_run, retention_time());
+        let ExpireImagesRequest { storage, rules, dry_run, untagged } = self.authorize(request)?;
+        let untagged = if untagged { Untagged::Remove } else { Untagged::Keep };
+        let expire =
+            move |storage: &Storage| storage.expire(&rules, untagged, dry_run, retention_time());
         self.run(&self.changes, storage.unwrap_or_default(), expire).await
     }
 

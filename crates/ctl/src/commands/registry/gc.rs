@@ -13,12 +13,16 @@ pub struct GcFlags {
     /// Show what would be removed, without changing anything
     #[arg(long)]
     dry_run: bool,
+    /// Also remove the untagged images of repositories that have no retention rule
+    #[arg(long)]
+    untagged: bool,
 }
 
 impl GcFlags {
     /// Runs a garbage collection and prints the removed images and the freed space.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let request = CollectRegistryGarbageRequest { dry_run: self.dry_run };
+        let request =
+            CollectRegistryGarbageRequest { dry_run: self.dry_run, untagged: self.untagged };
         let client = client.with_registry_timeout();
         let garbage = call!(client, collect_registry_garbage, request)?.garbage.unwrap_or_default();
 

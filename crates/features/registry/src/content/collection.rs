@@ -13,8 +13,8 @@ use swarm_api::{
 use swarm_control::context::{ControlContext, stored_cluster};
 use swarm_controller::{Controller, JobError, Jobs, Next};
 use swarm_raft_store::{Change, View};
-use swarm_rpc::ExpireImagesRequest;
 use swarm_rpc::audit::OUTCOME_DONE;
+use swarm_rpc::{CollectRegistryGarbageRequest, ExpireImagesRequest};
 
 use super::storage::{Storage, StorageClient};
 
@@ -31,14 +31,16 @@ const MAX_ERROR_LEN: usize = 500;
 pub(super) async fn run(
     context: &ControlContext,
     client: &dyn StorageClient,
-    dry_run: bool,
+    request: CollectRegistryGarbageRequest,
 ) -> Result<RegistryGarbage, ApiError> {
+    let CollectRegistryGarbageRequest { dry_run, untagged } = request;
     let view = context.view().await?;
     let storage = Storage::find(context, &view)?;
 
     let retention = stored_cluster(&view)?.registry_retention.as_ref();
     let rules = retention.map(|retention| retention.rules.clone()).unwrap_or_default();
-    let request = ExpireImagesRequest { storage: Some(storage.request(&view)), rules, dry_run };
+    let request =
+        ExpireImagesRequest { storage: Some(storage.request(&view)), rules, dry_run, untagged };
     let expired = client.expire_images(storage.node, request).await?;
     if dry_run {
         return Ok(expired);
@@ -155,7 +157,7 @@ impl Controller for GarbageCollector {
             return Ok(Next::after(remaining));
         }
 
-        match run(&self.context, &*self.storage, false).await {
+        match run(&self.context, &*self.storage, CollectRegistryGarbageRequest::default()).await {
             Ok(garbage) if garbage.removed.is_empty() && garbage.deleted_blobs == 0 => {}
             Ok(garbage) => self.audit(&garbage),
             Err(failure) => record(&self.context, Err(&failure)).await?,

@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_api::object::Stored;
 use swarm_api::stack::namespace;
-use swarm_api::{ContainerSpec, RegistryImageUse, Service, ServiceSpec, StackManifest, Task};
+use swarm_api::{
+    ContainerSpec, RegistryImageName, RegistryImageUse, Service, ServiceSpec, StackManifest, Task,
+};
 use swarm_raft_store::View;
 use swarm_reference::ImageRef;
 
@@ -96,12 +98,26 @@ pub fn collect(view: &View, pending: &[String]) -> Vec<RegistryImageUse> {
     let mut uses = Vec::new();
     for (reference, users) in users_by_image {
         let Ok(image) = ImageRef::parse(reference) else { continue };
-        if hosts.iter().any(|own| is_alias(&image.registry, own)) {
+        if let Some(image) = stored_name(image, hosts) {
             let users = users.into_iter().map(|(kind, name)| describe(kind, name)).collect();
-            uses.push(RegistryImageUse { image: Some(super::to_name(image)), users });
+            uses.push(RegistryImageUse { image: Some(image), users });
         }
     }
     uses
+}
+
+/// Returns the name that `image` may have in the registry at `hosts`. Any other host can be a proxy
+/// for the registry. A digest then still identifies the image, but a tag does not.
+fn stored_name(image: ImageRef, hosts: &[String]) -> Option<RegistryImageName> {
+    let is_own = hosts.iter().any(|own| is_alias(&image.registry, own));
+    let may_be_proxy = image.registry != DOCKER_HUB;
+    let name = super::to_name(image);
+    if is_own {
+        return Some(name);
+    }
+
+    let is_pinned = !name.digest.is_empty();
+    (may_be_proxy && is_pinned).then(|| RegistryImageName { tag: String::new(), ..name })
 }
 
 /// Returns whether `host` may reach the registry at `own`. Any name with its port does, because
@@ -127,6 +143,18 @@ fn describe(kind: Kind, name: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn digest_protects_an_image_behind_a_proxy_with_any_name() {
+        let hosts = ["m1:5000".to_owned()];
+        let name = |reference: &str| stored_name(ImageRef::parse(reference).unwrap(), &hosts);
+        let digest = format!("sha256:{}", "a".repeat(64));
+
+        let pinned = name(&format!("images.example.com/shop/api:1@{digest}"));
+        let repository = "shop/api".into();
+        assert_eq!(pinned, Some(RegistryImageName { repository, tag: String::new(), digest }));
+        assert_eq!(name("images.example.com/shop/api:1"), None);
+    }
 
     #[test]
     fn host_without_a_port_can_be_the_registry() {

@@ -34,6 +34,7 @@ use self::garbage::Garbage;
 use self::graph::Graph;
 use self::inventory::Inventory;
 use self::removal::Removal;
+pub use self::removal::Untagged;
 
 /// Upper bound on the time between the registry's check that a blob exists and its write of a
 /// reference to it.
@@ -82,11 +83,12 @@ impl Storage {
         Ok(RemoveRegistryImageResponse { untagged: removal.images, deleted })
     }
 
-    /// Removes expired tags and unreferenced manifests, but not their data. A dry run returns the
+    /// Removes expired images and unreferenced manifests, but not their data. A dry run returns the
     /// expected result of this call and of [`Self::sweep`].
     pub fn expire(
         &self,
         rules: &[RetentionRule],
+        untagged: Untagged,
         dry_run: bool,
         now: SystemTime,
     ) -> Result<RegistryGarbage> {
@@ -99,7 +101,7 @@ impl Storage {
                 continue;
             }
 
-            let removal = Removal::of_expired(&graph, rule_for(rules, name), now);
+            let removal = Removal::of_expired(&graph, rule_for(rules, name), untagged, now);
             if dry_run || removal.apply(&self.files, name)? {
                 removal.simulate(repository);
                 removed.extend(removal.images);

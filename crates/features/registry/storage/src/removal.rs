@@ -10,7 +10,15 @@ use crate::files::Files;
 use crate::graph::{Digests, Graph, is_within};
 use crate::inventory::{self, Repository, State, Tag};
 use crate::layout::Entry;
-use crate::retention::surplus_tags;
+use crate::retention::{newest_images, surplus_tags};
+
+/// The fate of the untagged images of a repository that has no retention rule. Someone may have
+/// pinned their digests outside the cluster, so only an instruction removes them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Untagged {
+    Keep,
+    Remove,
+}
 
 /// Tags and manifests of one repository to hide.
 #[derive(Debug, Default)]
@@ -23,9 +31,14 @@ pub struct Removal {
 }
 
 impl Removal {
-    /// Selects the tags that `rule` does not keep, and the manifests that nothing needs without
-    /// them.
-    pub fn of_expired(graph: &Graph<'_>, rule: Option<&RetentionRule>, now: SystemTime) -> Self {
+    /// Selects the tags and untagged images that `rule` does not keep, and the manifests that
+    /// nothing needs without them.
+    pub fn of_expired(
+        graph: &Graph<'_>,
+        rule: Option<&RetentionRule>,
+        untagged: Untagged,
+        now: SystemTime,
+    ) -> Self {
         let period = rule.and_then(|rule| rule.keep_within.as_ref()).map(to_std);
         let is_recent = |time| period.is_some_and(|period| is_within(time, period, now));
 
@@ -35,9 +48,13 @@ impl Removal {
         };
         expired.retain(|tag| !is_recent(tag.pushed_at) && !graph.users.contains_key(&*tag.digest));
 
+        let newest = rule.map(|rule| newest_images(graph, rule)).unwrap_or_default();
+        let keeps_all = rule.is_none() && untagged == Untagged::Keep;
         let mut kept_untagged = Vec::new();
         for (digest, manifest) in graph.untagged_images() {
-            if is_recent(manifest.pushed_at)
+            if keeps_all
+                || newest.contains(digest)
+                || is_recent(manifest.pushed_at)
                 || graph.is_in_grace_period(digest, manifest.pushed_at, now)
             {
                 kept_untagged.push(digest);

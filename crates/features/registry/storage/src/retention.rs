@@ -1,4 +1,4 @@
-//! The tags that a retention rule does not keep.
+//! The images that a retention rule keeps for their number or their tags.
 
 use std::cmp::Reverse;
 
@@ -39,4 +39,21 @@ pub fn surplus_tags<'a>(graph: &Graph<'a>, rule: &RetentionRule) -> Vec<&'a Tag>
     }
 
     tags.iter().copied().filter(|tag| !newest.contains(&*tag.digest)).collect()
+}
+
+/// Returns the images that were pushed last, with or without a tag. A repository that gets only
+/// `latest` would otherwise keep a single image, whatever the count of `rule`.
+pub fn newest_images<'a>(graph: &Graph<'a>, rule: &RetentionRule) -> Digests<'a> {
+    let tagged = graph.image_tags().map(|tag| (tag.pushed_at, tag.digest.as_str()));
+    let untagged = graph.untagged_images().map(|(digest, manifest)| (manifest.pushed_at, digest));
+    let mut images: Vec<_> = tagged.chain(untagged).collect();
+    images.sort_by_key(|image| Reverse(*image));
+
+    let mut newest = Digests::new();
+    for (_, digest) in images {
+        if newest.len() < rule.keep_last as usize {
+            newest.insert(digest);
+        }
+    }
+    newest
 }

@@ -100,6 +100,23 @@ fn rule_keeps_newest_recent_and_matching_tags() {
 }
 
 #[test]
+fn untagged_images_expire_only_by_a_rule_or_on_request() {
+    let mut registry = Registry::new();
+    registry.untagged = Untagged::Keep;
+    let web = [(); 3].map(|()| registry.push("web", "latest"));
+    let api = [(); 2].map(|()| registry.push("api", "latest"));
+    registry.advance(2 * GRACE_PERIOD);
+    assert_eq!(registry.collect(), 0);
+
+    registry.rules = keep_last(2);
+    assert_eq!(registry.expire(true).removed, [name("web", "", &web[0])]);
+    assert_eq!(registry.collect(), 1);
+
+    registry.untagged = Untagged::Remove;
+    assert_eq!(registry.expire(true).removed, [name("api", "", &api[0])]);
+}
+
+#[test]
 fn shared_layers_and_platforms_are_kept() {
     let registry = Registry::new();
     let (base, platform) = (registry.layer("web"), registry.push("web", ""));
@@ -207,7 +224,7 @@ fn symbolic_links_are_not_followed() {
     let image = outside.push("web", "");
     let link = registry.dir.path().join("docker");
     std::os::unix::fs::symlink(outside.dir.path().join("docker"), link).unwrap();
-    let result = registry.storage().expire(&[], false, SystemTime::now());
+    let result = registry.storage().expire(&[], Untagged::Remove, false, SystemTime::now());
     assert!(matches!(result, Err(StorageError::Io { .. })), "{result:?}");
     assert!(outside.serves("web", &image));
 }

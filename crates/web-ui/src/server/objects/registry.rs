@@ -122,7 +122,8 @@ fn rule_row(rule: &RetentionRule) -> [Html; 4] {
 }
 
 fn collect_button() -> Html {
-    let consequence = "Deletes the expired and untagged images that are not in use.";
+    let consequence = "Deletes the data of removed images, and of the unused images that a retention \
+                       rule does not keep.";
     let button = ConfirmButton::remove("registry", "/registry/prune".to_owned(), consequence);
     ConfirmButton { verb: "Prune", ..button }.render()
 }
@@ -137,7 +138,7 @@ pub async fn remove(context: Context, Query(target): Query<Target>) -> Result<St
 /// Runs a garbage collection.
 pub async fn collect_garbage(context: Context) -> Result<String, HttpError> {
     let client = context.client.with_attempt_timeout(ACTION_TIMEOUT);
-    let request = CollectRegistryGarbageRequest { dry_run: false };
+    let request = CollectRegistryGarbageRequest::default();
     let garbage = call!(client, collect_registry_garbage, request)?.garbage.unwrap_or_default();
     let images = pluralize(garbage.removed.len(), "image");
     Ok(format!("Removed {images} and freed {}", format_size(garbage.freed_bytes)))

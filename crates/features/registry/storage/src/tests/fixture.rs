@@ -12,7 +12,7 @@ use swarm_api::{
 use tempfile::TempDir;
 
 use crate::layout::{self, Entry, repository_path};
-use crate::{Storage, sweep};
+use crate::{Storage, Untagged, sweep};
 
 /// Size of a layer in bytes, which exceeds that of all manifests of a test.
 pub const LAYER_SIZE: u64 = 100_000;
@@ -23,6 +23,7 @@ pub struct Registry {
     pub now: Cell<SystemTime>,
     pub uses: Vec<RegistryImageUse>,
     pub rules: Vec<RetentionRule>,
+    pub untagged: Untagged,
     next_digest: Cell<u64>,
 }
 
@@ -34,7 +35,14 @@ impl Registry {
     pub fn new() -> Self {
         let now = Cell::new(SystemTime::UNIX_EPOCH + Duration::from_secs(1_000_000_000));
         let (dir, next_digest) = (TempDir::new().unwrap(), Cell::new(0));
-        Self { dir, now, uses: Vec::new(), rules: Vec::new(), next_digest }
+        Self {
+            dir,
+            now,
+            uses: Vec::new(),
+            rules: Vec::new(),
+            untagged: Untagged::Remove,
+            next_digest,
+        }
     }
 
     pub fn advance(&self, duration: Duration) {
@@ -133,7 +141,7 @@ impl Registry {
     }
 
     pub fn expire(&self, dry_run: bool) -> RegistryGarbage {
-        self.storage().expire(&self.rules, dry_run, self.now.get()).unwrap()
+        self.storage().expire(&self.rules, self.untagged, dry_run, self.now.get()).unwrap()
     }
 
     /// Runs a sweep that calls `concurrently` while the garbage is hidden, and returns the number
