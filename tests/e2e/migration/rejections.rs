@@ -24,7 +24,7 @@ fn leave_the_stack_running_on_docker() {
             lack_of_disk_space_is_a_blocker,
             ambiguous_volume_needs_a_choice,
             unmanaged_volume_with_the_same_name_is_a_blocker,
-            data_in_a_volume_of_the_image_is_named,
+            data_in_a_volume_of_the_image_is_a_blocker,
             move_is_undone_if_tasks_are_not_ready,
             change_on_docker_stops_the_move,
             change_on_docker_is_reported_after_the_move,
@@ -134,7 +134,7 @@ fn unmanaged_volume_with_the_same_name_is_a_blocker(hosts: &Hosts) {
 }
 
 /// The named volume is mounted at the parent of the image's `VOLUME`, so it does not get the data.
-fn data_in_a_volume_of_the_image_is_named(hosts: &Hosts) {
+fn data_in_a_volume_of_the_image_is_a_blocker(hosts: &Hosts) {
     let create_image = "docker create --name base --network none busybox true
         docker commit --change 'VOLUME /db/data' base with-volume
         docker rm base";
@@ -149,7 +149,9 @@ fn data_in_a_volume_of_the_image_is_named(hosts: &Hosts) {
     assert!(!plan.contains(finding), "an empty volume should not be reported: {plan}");
 
     hosts.exec(Side::Docker, "m3", "anonymous", "echo row > /db/data/rows").ok();
-    assert_contains(&hosts.migrate("plan anonymous").ok(), &format!("4B {finding}"));
+    assert_blocked(hosts, "anonymous", &format!("4B {finding}"));
+    let plan = hosts.migrate("plan --discard-anonymous-volumes anonymous anonymous").ok();
+    assert_contains(&plan, finding);
     hosts.run("docker service rm anonymous").ok();
 }
 
@@ -233,8 +235,12 @@ fn undo_needs_a_way_back(hosts: &Hosts) {
     assert_contains(&hosts.migrate("undo notes").failure(), "service extra");
     hosts.run("swarmctl service rm extra").ok();
 
+    assert_contains(&hosts.migrate("undo notes").failure(), "'docker volume rm notes' on m2");
+    assert_eq!(hosts.status("notes").unwrap().state, "moved");
+    hosts.run_on("m2", "docker volume rm notes").ok();
+
     let outcome = hosts.migrate("undo notes");
-    assert_contains(&outcome.stderr, "copy on m2 is outdated");
+    assert_contains(&outcome.stderr, "node.hostname==m3");
     outcome.ok();
     hosts.run("timeout 60 docker service scale notes=1").ok();
     hosts.exec(Side::Docker, "m3", "notes", "test -e /data/current").ok();

@@ -55,7 +55,10 @@ const DIFFERENCES: &[(&str, &str)] = &[
          not list the tasks",
         "",
     ),
-    ("data outside named volumes and bind mounts, as in a VOLUME of an image, is not copied", ""),
+    (
+        "files that a container has written outside of its volumes and bind mounts are not copied",
+        "",
+    ),
     (
         "the volumes and images of a moved stack appear unused to Docker, so its prune commands \
          delete them",

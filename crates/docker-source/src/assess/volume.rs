@@ -188,7 +188,8 @@ fn resolve_node<'a>(
     None
 }
 
-/// Rejects the choices for volumes that no stack copies, which are probably misspelled.
+/// Rejects the choices for volumes that no stack copies and for unknown services, which are probably
+/// misspelled.
 pub fn check_choices(context: Context<'_>, drafts: &[Draft<'_>], findings: &mut Findings) {
     let services = drafts.iter().flat_map(|draft| &draft.services);
     let known: BTreeSet<&String> =
@@ -197,5 +198,12 @@ pub fn check_choices(context: Context<'_>, drafts: &[Draft<'_>], findings: &mut 
     for name in context.target.choices.volume_nodes.keys().filter(|name| !known.contains(name)) {
         let message = "--volume names it, but no stack has such a volume to copy";
         findings.blocker(&format!("volume {name}"), message, "remove or correct the option");
+    }
+
+    for name in &context.target.choices.discard_anonymous_volumes {
+        if context.snapshot.services.iter().all(|service| service.name != *name) {
+            let message = "--discard-anonymous-volumes names it, but Docker has no such service";
+            findings.blocker(&format!("service {name}"), message, "remove or correct the option");
+        }
     }
 }

@@ -93,7 +93,7 @@ async fn snapshot_requires_a_docker_manager() {
 }
 
 #[tokio::test]
-async fn anonymous_volumes_with_data_are_named_in_the_plan() {
+async fn data_in_an_anonymous_volume_blocks_the_stack_unless_it_is_discarded() {
     let [full, empty] = ["a", "b"].map(|digit| digit.repeat(64));
     let containers = serde_json::json!([{
         "Labels": {"com.docker.swarm.service.name": "shop_db"},
@@ -112,14 +112,48 @@ async fn anonymous_volumes_with_data_are_named_in_the_plan() {
         ("GET /containers/json", 200, containers.to_string().into_bytes()),
         ("GET /system/df", 200, usage.to_string().into_bytes()),
     ]);
-    let service = swarm_api::MigratedService { name: "shop_db".into(), ..Default::default() };
-    let mut stacks = [crate::AssessedStack { services: vec![service], ..Default::default() }];
+    let volumes = crate::AnonymousVolume::list(&docker).await.unwrap();
 
-    for volume in crate::AnonymousVolume::list(&docker).await.unwrap() {
-        volume.report(&mut stacks);
+    for (discarded, is_blocked) in [("shop_web", true), ("shop_db", false)] {
+        let mut stacks = [stack_with_db_on("n1")];
+        for volume in &volumes {
+            volume.report(&mut stacks, &discarding(discarded));
+        }
+
+        let [finding] = &stacks[0].plan.findings[..] else { panic!("{stacks:?}") };
+        let expected = "28MB in the anonymous volume at /var/lib/postgresql/data will not move.";
+        assert!(finding.message.starts_with(expected), "{finding:?}");
+        assert_eq!(stacks[0].is_blocked(), is_blocked, "{finding:?}");
     }
+}
 
-    let [finding] = &stacks[0].plan.findings[..] else { panic!("{stacks:?}") };
-    let expected = "28MB in the anonymous volume at /var/lib/postgresql/data will not move.";
-    assert!(finding.message.starts_with(expected), "{finding:?}");
+#[test]
+fn task_whose_anonymous_volumes_are_unknown_blocks_the_stack() {
+    let node = crate::SourceNode { id: "n1".into(), ..Default::default() };
+    for (task_node, discarded, is_blocked) in
+        [("n1", "shop_web", true), ("n1", "shop_db", false), ("n2", "shop_web", false)]
+    {
+        let mut stacks = [stack_with_db_on(task_node)];
+        crate::AnonymousVolume::report_unlisted(&node, &mut stacks, &discarding(discarded));
+        assert_eq!(stacks[0].is_blocked(), is_blocked, "{stacks:?}");
+    }
+}
+
+fn stack_with_db_on(node: &str) -> crate::AssessedStack {
+    let task = swarm_api::DockerTask {
+        docker_node_id: node.into(),
+        is_running: true,
+        ..Default::default()
+    };
+    let service = swarm_api::MigratedService {
+        name: "shop_db".into(),
+        docker_tasks: vec![task],
+        ..Default::default()
+    };
+    crate::AssessedStack { services: vec![service], ..Default::default() }
+}
+
+fn discarding(service: &str) -> swarm_rpc::MigrationChoices {
+    let discard_anonymous_volumes = vec![service.to_owned()];
+    swarm_rpc::MigrationChoices { discard_anonymous_volumes, ..Default::default() }
 }

@@ -40,6 +40,8 @@ pub(crate) async fn finish(
         view.all::<StackMigration>().filter(|migration| record::is_inbound(migration)).collect();
     moved.sort_by_key(|migration| migration.name());
 
+    check_confirmed(&moved, &request.expected_state)?;
+
     match &source {
         Some(source) => {
             check_unchanged(source, &moved)?;
@@ -93,6 +95,23 @@ async fn original_swarm(context: &ControlContext, view: &View) -> Result<Option<
     let Some(hosts) = hosts::discover(context).await? else { return Ok(None) };
     let source = Source::read(&hosts).await?;
     Ok(plan::check_same_swarm(view, &source).is_ok().then_some(source))
+}
+
+/// Identifies the `moved` stacks and their moves. The count keeps the result from being empty.
+fn identify(moved: &[&StackMigration]) -> String {
+    let ids: Vec<&str> = moved.iter().map(|migration| migration.move_id.as_str()).collect();
+    format!("{}:{}", ids.len(), ids.join(","))
+}
+
+/// Fails if a stack has moved in either direction since the list that the admin has confirmed.
+fn check_confirmed(moved: &[&StackMigration], expected_state: &str) -> Result<(), ApiError> {
+    if expected_state.is_empty() || expected_state == identify(moved) {
+        return Ok(());
+    }
+
+    let message = "a stack has moved since the confirmation was requested, so nothing was deleted: \
+                   run 'swarmctl migrate finish' again";
+    Err(ApiError::Conflict(message.into()))
 }
 
 /// Fails if someone has redeployed a moved service on Docker. One that is missing needs no deletion.
@@ -150,7 +169,7 @@ fn check_no_placeholders(view: &View) -> Result<(), ApiError> {
 }
 
 fn describe(source: Option<&Source>, moved: &[&StackMigration]) -> FinishMigrationResponse {
-    let mut response = FinishMigrationResponse::default();
+    let mut response = FinishMigrationResponse { state: identify(moved), ..Default::default() };
     for migration in moved {
         response.stacks.push(migration.name().to_owned());
         let Some(source) = source else { continue };
@@ -177,4 +196,23 @@ fn remove_traces(tx: &mut Transaction) -> Result<(), ApiError> {
         tx.remove::<StackMigration>(migration.id())?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn confirmation_covers_only_the_listed_moves() {
+        let [web, db, db_again] = ["1", "2", "3"]
+            .map(|id| StackMigration { move_id: id.into(), ..StackMigration::default() });
+        let covers = |listed: &[&StackMigration], moved: &[&StackMigration]| {
+            check_confirmed(moved, &describe(None, listed).state).is_ok()
+        };
+
+        assert!(covers(&[&web, &db], &[&web, &db]));
+        assert!(!covers(&[], &[&db]));
+        assert!(!covers(&[&web], &[&web, &db]));
+        assert!(!covers(&[&web, &db], &[&web, &db_again]));
+    }
 }

@@ -32,6 +32,9 @@ use crate::{node, provision, record, volumes, way_back, write_check};
 /// Time for a Docker daemon to measure its volumes, for which it walks all of their files.
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// Time for a Docker daemon to list its containers, and to measure their anonymous volumes.
+const LISTING_TIMEOUT: Duration = Duration::from_secs(30);
+
 /// The sizes of volumes in bytes, keyed by Docker's node ID and then by name.
 type Sizes = BTreeMap<String, BTreeMap<String, u64>>;
 
@@ -88,7 +91,7 @@ pub(crate) async fn complete(
         view.by_name::<StackMigration>(&stack.plan.name).is_none_or(record::has_returned)
     });
 
-    report_anonymous_volumes(source, &mut assessment).await;
+    report_anonymous_volumes(source, &mut assessment.stacks, choices).await;
 
     let sizes = measure(source, &assessment).await;
     let mut available: BTreeMap<&str, u64> =
@@ -334,26 +337,28 @@ pub(crate) async fn check_placement(
     Ok(())
 }
 
-/// Names the data in anonymous volumes, or the hosts on which that check has failed.
-async fn report_anonymous_volumes(source: &Source, assessment: &mut Assessment) {
-    let listings = source.hosts.values().map(|host| async move {
+/// Blocks the stacks that have data in anonymous volumes, or that run where that cannot be checked.
+async fn report_anonymous_volumes(
+    source: &Source,
+    stacks: &mut [AssessedStack],
+    choices: &MigrationChoices,
+) {
+    // The assessment has blocked the stacks with a task on any other host.
+    let listings = source.hosts.iter().map(|(docker_node_id, host)| async move {
         let docker = host.dockerd();
-        (host.name(), tokio::time::timeout(MEASURE_TIMEOUT, AnonymousVolume::list(&docker)).await)
+        (
+            docker_node_id,
+            tokio::time::timeout(LISTING_TIMEOUT, AnonymousVolume::list(&docker)).await,
+        )
     });
 
-    for (node, listing) in join_all(listings).await {
+    for (docker_node_id, listing) in join_all(listings).await {
         if let Ok(Ok(volumes)) = listing {
             for volume in volumes {
-                volume.report(&mut assessment.stacks);
+                volume.report(stacks, choices);
             }
-        } else {
-            assessment.findings.push(MigrationFinding {
-                kind: Kind::Difference.into(),
-                object: format!("node {node}"),
-                message: "Docker did not list its anonymous volumes, whose data will not move"
-                    .into(),
-                remedy: "check them there with 'docker system df -v'".into(),
-            });
+        } else if let Some(node) = source.snapshot.node(docker_node_id) {
+            AnonymousVolume::report_unlisted(node, stacks, choices);
         }
     }
 }

@@ -110,10 +110,11 @@ pub(crate) async fn undo(
             let location = format!("stack {} stays here", migration.name());
             let reject = |error| ApiError::from(error).at(&location);
 
-            way_back::check_new_hosts(&view, &source, &migration).await.map_err(reject)?;
-            let originals = migration.volumes.clone();
-            way_back::check(&view, &source, &mut migration).map_err(reject)?;
-            warnings.extend(way_back::placement_warnings(&source, &migration, &originals));
+            // A constraint that excludes the new host comes first, because its remedy deletes nothing.
+            let mut located = migration.clone();
+            way_back::check(&view, &source, &mut located).map_err(reject)?;
+            way_back::check_moved_volumes(&view, &source, &migration).await.map_err(reject)?;
+            warnings.extend(way_back::placement_warnings(&source, &located, &migration.volumes));
         }
     }
 

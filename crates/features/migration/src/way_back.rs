@@ -8,7 +8,7 @@ use swarm_api::{
     StackMigration, TaskState, Volume,
 };
 use swarm_client::engine::api_path;
-use swarm_docker_source::{SourceFile, SourceNode};
+use swarm_docker_source::{Docker, SourceFile, SourceNode};
 use swarm_raft_store::View;
 
 use crate::docker::spec;
@@ -102,9 +102,12 @@ fn excludes(constraint: &Constraint, node: &SourceNode) -> bool {
     !constraint.matches_any(&[value])
 }
 
-/// Fails if a volume has moved to a host on which Docker has another one with its name. Only the
-/// original of a volume may be overwritten. Must precede [`volumes::locate`], which forgets the move.
-pub(crate) async fn check_new_hosts(
+/// Fails if a volume has moved to another host, and Docker has a volume with its name on either
+/// host. Only the original of a volume may be overwritten. An original that stays behind is outdated,
+/// and Docker would start the service on it once a deployment has removed our constraint.
+///
+/// Must precede [`volumes::locate`], which forgets the move.
+pub(crate) async fn check_moved_volumes(
     view: &View,
     source: &Source,
     migration: &StackMigration,
@@ -120,19 +123,45 @@ pub(crate) async fn check_new_hosts(
             continue;
         };
 
-        match host.dockerd().get::<Value>(api_path(&["volumes", name], &[])).await {
-            Err(error) if error.is_not_found() => {}
-            Err(error) => return Err(error.into()),
-            Ok(_) => {
-                return Err(Incomplete::Rejected(format!(
-                    "volume {name} has moved to node {}, where Docker has another volume with that \
-                     name: run 'docker volume rm {name}' there, or move the volume back",
-                    host.name()
-                )));
-            }
+        if has_volume(&host.dockerd(), name).await? {
+            return Err(Incomplete::Rejected(format!(
+                "volume {name} has moved to node {}, where Docker has another volume with that \
+                 name: run 'docker volume rm {name}' there, or move the volume back",
+                host.name()
+            )));
         }
+        check_original_is_gone(source, volume).await?;
     }
     Ok(())
+}
+
+/// Fails if Docker can still schedule a task on the copy that `volume` was taken from.
+async fn check_original_is_gone(source: &Source, volume: &MigratedVolume) -> StepResult {
+    if source.snapshot.node(&volume.docker_node_id).is_none() {
+        return Ok(());
+    }
+
+    let name = &volume.name;
+    let node = source.node_name(&volume.docker_node_id);
+    let remedy = match source.hosts.get(&volume.docker_node_id) {
+        Some(host) if !has_volume(&host.dockerd(), name).await? => return Ok(()),
+        Some(_) => format!(
+            "run 'swarmctl volume move {name} {node}', or run 'docker volume rm {name}' on {node}"
+        ),
+        None => format!("start that node, or remove it with 'docker node rm {node}'"),
+    };
+    Err(Incomplete::Rejected(format!(
+        "volume {name} has left node {node}, where Docker could start a task on the outdated copy: \
+         {remedy}"
+    )))
+}
+
+async fn has_volume(docker: &Docker, name: &str) -> StepResult<bool> {
+    match docker.get::<Value>(api_path(&["volumes", name], &[])).await {
+        Ok(_) => Ok(true),
+        Err(error) if error.is_not_found() => Ok(false),
+        Err(error) => Err(error.into()),
+    }
 }
 
 /// Returns what the admin must do so that Docker keeps using the current data. `originals` are the
@@ -144,18 +173,14 @@ pub(crate) fn placement_warnings(
 ) -> Vec<String> {
     let mut warnings = Vec::new();
     for (volume, original) in migration.volumes.iter().zip(originals) {
-        if volume.docker_node_id == original.docker_node_id {
-            continue;
+        if volume.docker_node_id != original.docker_node_id {
+            let node = source.node_name(&volume.docker_node_id);
+            warnings.push(format!(
+                "volume {} is now on node {node}: add the constraint node.hostname=={node} to the \
+                 Compose file",
+                volume.name
+            ));
         }
-
-        let name = &volume.name;
-        let current = source.node_name(&volume.docker_node_id);
-        let outdated = source.node_name(&original.docker_node_id);
-        warnings.push(format!(
-            "volume {name} is now on node {current}, and Docker's copy on {outdated} is outdated: add \
-             the constraint node.hostname=={current} to the Compose file, and run 'docker volume rm \
-             {name}' on {outdated}"
-        ));
     }
     warnings
 }

@@ -10,12 +10,16 @@ pub struct ChoiceFlags {
     /// copy is current
     #[arg(long = "volume", value_name = "NAME=NODE", value_parser = parse_volume)]
     volumes: Vec<(String, String)>,
+    /// Move this service without the data in its anonymous volumes (repeatable)
+    #[arg(long, value_name = "SERVICE")]
+    discard_anonymous_volumes: Vec<String>,
 }
 
 impl ChoiceFlags {
     /// Converts the flags. Fails if they name two nodes for one volume.
     pub fn to_choices(&self) -> Result<MigrationChoices> {
-        let mut choices = MigrationChoices::default();
+        let discard_anonymous_volumes = self.discard_anonymous_volumes.clone();
+        let mut choices = MigrationChoices { discard_anonymous_volumes, ..Default::default() };
         for (volume, node) in &self.volumes {
             let previous = choices.volume_nodes.insert(volume.clone(), node.clone());
             if let Some(previous) = previous.filter(|previous| previous != node) {
@@ -43,7 +47,7 @@ mod tests {
     fn requires_one_node_for_each_volume() {
         let choices = |flags: &[&str]| {
             let volumes = flags.iter().map(|flag| parse_volume(flag)).collect::<Result<_>>()?;
-            ChoiceFlags { volumes }.to_choices()
+            ChoiceFlags { volumes, discard_anonymous_volumes: Vec::new() }.to_choices()
         };
 
         assert_eq!(choices(&["db=w1", "db=w1", "logs=w2"]).unwrap().volume_nodes.len(), 2);

@@ -25,7 +25,7 @@ impl FinishFlags {
     pub async fn run(self, client: &Client) -> Result<()> {
         let client = client.with_migration_timeout();
         let abandon = self.abandon.clone().unwrap_or_default();
-        let mut request = FinishMigrationRequest { confirm: false, abandon };
+        let mut request = FinishMigrationRequest { abandon, ..Default::default() };
         let preview = call!(client, finish_migration, request.clone())?;
 
         let warning = match &self.abandon {
@@ -39,6 +39,7 @@ impl FinishFlags {
         }
 
         request.confirm = true;
+        request.expected_state = preview.state;
         let finished = call!(client, finish_migration, request)?;
         match &self.abandon {
             Some(stack) => Ok(output::line(escape_single_line(stack))?),

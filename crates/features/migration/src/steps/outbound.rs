@@ -40,7 +40,7 @@ impl Attempt<'_> {
 
         // A move that is canceled before it has started anything here has nothing to lose by trying.
         let view = self.context.store.view();
-        way_back::check_new_hosts(&view, self.source, self.migration).await?;
+        way_back::check_moved_volumes(&view, self.source, self.migration).await?;
         let checked = way_back::check(&view, self.source, self.migration);
         if record::needs_copy(self.migration) {
             checked?;
@@ -62,7 +62,7 @@ impl Attempt<'_> {
         }
 
         let view = self.context.store.view();
-        way_back::check_new_hosts(&view, self.source, self.migration).await?;
+        way_back::check_moved_volumes(&view, self.source, self.migration).await?;
         volumes::locate(&view, self.source, self.migration)?;
         volumes::copy(self.source, self.migration, goal).await
     }

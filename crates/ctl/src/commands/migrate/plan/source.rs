@@ -52,8 +52,10 @@ impl Source {
         let snapshot = Snapshot::read(&docker).await;
         let snapshot = snapshot.with_context(|| format!("failed to read the swarm at {self}"))?;
 
-        let mut assessment = assess(&snapshot, &Target { choices, ..Target::default() });
-        if let Err(error) = measure_volumes(&docker, &mut assessment.stacks).await {
+        let target = Target { choices, ..Target::default() };
+        let mut assessment = assess(&snapshot, &target);
+        if let Err(error) = measure_volumes(&docker, &mut assessment.stacks, &target.choices).await
+        {
             let error = error.to_string();
             output::warning(format_args!(
                 "failed to measure the volumes: {}",
@@ -91,9 +93,13 @@ fn connect_ssh(host: &Destination) -> io::Result<Box<dyn Connection>> {
 
 /// Names the anonymous volumes on the manager's host, and sets the size of each stack whose volumes
 /// are all on that host. The other hosts cannot be reached through the manager.
-async fn measure_volumes(docker: &Docker, stacks: &mut [AssessedStack]) -> Result<(), DockerError> {
+async fn measure_volumes(
+    docker: &Docker,
+    stacks: &mut [AssessedStack],
+    choices: &MigrationChoices,
+) -> Result<(), DockerError> {
     for volume in AnonymousVolume::list(docker).await? {
-        volume.report(stacks);
+        volume.report(stacks, choices);
     }
 
     let node_id = docker.info().await?.swarm.node_id;
