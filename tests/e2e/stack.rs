@@ -83,7 +83,7 @@ fn task_names(cluster: &Cluster, service: &str) -> Vec<String> {
 
 #[test]
 #[ignore = "needs root"]
-fn deploy_matches_file_and_rm_keeps_only_volumes() {
+fn deploy_matches_file_and_rm_keeps_the_data_until_a_purge() {
     let cluster = Cluster::with_busybox(1, 1);
     let output = StackDir::new().deploy(&cluster, "").ok();
     for object in ["network shop_front", "secret shop_token", "service shop_web"] {
@@ -110,8 +110,12 @@ fn deploy_matches_file_and_rm_keeps_only_volumes() {
     assert_eq!(services, "shop_store 1/1 \nshop_web 2/2 *:8090->80/tcp");
     let output = cluster.shell("m1", "swarmctl stack ps --format '{{.Name}}' shop").ok();
     assert_eq!(output, "shop_store.1\nshop_web.1\nshop_web.2");
-    cluster.shell("m1", "swarmctl stack rm shop").ok();
-    for list in ["stack ls", "service ls", "secret ls", "config ls"] {
+    let removal = cluster.shell("m1", "swarmctl stack rm shop");
+    for kept in ["Keeping volume shop_data", "Keeping secret shop_token"] {
+        assert!(removal.stderr.contains(kept), "{removal:?}");
+    }
+    removal.ok();
+    for list in ["stack ls", "service ls"] {
         let line = format!("swarmctl {list} --format x");
         assert_eq!(cluster.shell("m1", &line).ok(), "", "{list}");
     }
@@ -121,6 +125,16 @@ fn deploy_matches_file_and_rm_keeps_only_volumes() {
     );
     assert_eq!(cluster.shim_pids(), [0; 0], "rm should wait for containers to stop");
     assert_eq!(cluster.shell("m1", "swarmctl volume ls -q").ok(), "shop_data");
+    let removed = "swarmctl stack ls --all --format '{{.Name}} {{.Result}}'";
+    assert_eq!(cluster.shell("m1", removed).ok(), "shop removed");
+
+    StackDir::new().deploy(&cluster, "").ok();
+    let purge = cluster.shell("m1", "swarmctl stack rm --purge shop").ok();
+    assert!(purge.contains("Removing volume shop_data"), "{purge}");
+    for list in ["stack ls --all", "secret ls", "config ls"] {
+        let line = format!("swarmctl {list} --format x");
+        assert_eq!(cluster.shell("m1", &line).ok(), "", "{list}");
+    }
     let outcome = cluster.shell("m1", "swarmctl stack rm shop");
     assert!(outcome.stderr.contains("Nothing found in stack: shop"), "{outcome:?}");
 }

@@ -7,6 +7,7 @@
 //! - [`history`]: revisions and rollbacks; [`plan`]: the effect of a deployment or rollback.
 //! - [`editor`], [`draft`], [`deployer`]: editing and deploying Compose files.
 //! - [`settings`], [`variables`]: the forms for a service, and for the variables of a stack.
+//! - [`removal`]: what the removal of a stack deletes and keeps.
 //! - [`git`], [`follow`]: the status and the settings of a followed repository.
 //! - [`migration`]: where each stack runs during a migration from Docker Swarm.
 //! - [`form`]: the fields that the editor and the follow form submit.
@@ -21,6 +22,7 @@ pub mod history;
 pub mod list;
 pub mod migration;
 pub mod plan;
+pub mod removal;
 pub mod settings;
 pub mod source;
 pub mod source_diff;

@@ -10,6 +10,7 @@ mod log_message;
 mod node_info;
 mod redact;
 mod shared_changes;
+mod stack_part_name;
 mod state_version;
 
 pub mod audit;

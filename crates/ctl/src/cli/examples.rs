@@ -126,7 +126,7 @@ pub const EXAMPLES: &[(&str, &[&str])] = &[
     ),
     ("stack ps", &["swarmctl stack ps shop"]),
     ("stack rollback", &["swarmctl stack rollback shop", "swarmctl stack rollback --to 3 shop"]),
-    ("stack rm", &["swarmctl stack rm shop"]),
+    ("stack rm", &["swarmctl stack rm shop", "swarmctl stack rm --purge shop"]),
     ("network create", &["swarmctl network create --driver overlay --attachable backend"]),
     (
         "network flows",

@@ -8,6 +8,7 @@
 //! ```
 
 pub mod apply;
+mod data;
 mod declaration;
 pub mod diff;
 pub mod drift;
@@ -18,6 +19,7 @@ pub(crate) mod history;
 mod manifest;
 mod network;
 pub mod outcome;
+mod parts;
 pub mod problems;
 mod query;
 mod remove;

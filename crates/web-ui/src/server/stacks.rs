@@ -258,7 +258,8 @@ async fn run_action(
 
     let outcome = match action.as_str() {
         "rollback" => return roll_back(&client, stack, query).await,
-        "remove" => return remove(&client, stack).await,
+        "remove" => return remove(&client, RemoveStackRequest { stack, purge: false }).await,
+        "purge" => return purge(&client, stack).await,
         "sync" => call!(client, sync_stack, SyncStackRequest { stack }).map(|_| "Syncing"),
         "suspend" => {
             call!(client, suspend_stack, SuspendStackRequest { stack }).map(|_| "Suspended")
@@ -288,9 +289,17 @@ async fn roll_back(
     Ok(stack::with_warnings(message, &result.warnings))
 }
 
-async fn remove(client: &Client, stack: String) -> Result<String, HttpError> {
-    let message = format!("Removed {stack}");
-    let response = call!(client, remove_stack, RemoveStackRequest { stack })?;
+/// Deletes what a removal has kept. The dialog for that does not cover a stack that runs again.
+async fn purge(client: &Client, stack: String) -> Result<String, HttpError> {
+    if !stack::get(client, &stack, 0).await?.is_removed {
+        return Err(HttpError::invalid(format!("stack {stack} is deployed: remove it first")));
+    }
+    remove(client, RemoveStackRequest { stack, purge: true }).await
+}
+
+async fn remove(client: &Client, request: RemoveStackRequest) -> Result<String, HttpError> {
+    let message = format!("Removed {}", request.stack);
+    let response = call!(client, remove_stack, request)?;
     if response.errors.is_empty() {
         return Ok(message);
     }

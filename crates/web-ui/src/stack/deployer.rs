@@ -193,7 +193,12 @@ fn variables_notice(changes: &VariableChanges) -> Html {
 fn overwrite_warning(draft: &Draft, stack: &GetStackResponse) -> Html {
     let latest = latest_revision(stack);
     html! {
-        @if draft.base_revision == 0 && latest > 0 {
+        @if stack.is_removed {
+            p.notice {
+                "Stack " (draft.stack()) " was removed. This deployment uses the data, secrets and \
+                 variables that were kept."
+            }
+        } @else if draft.base_revision == 0 && latest > 0 {
             p.notice.warning { "Stack " (draft.stack()) " already exists and will be updated." }
         } @else if draft.base_revision != latest {
             p.notice.warning {

@@ -9,7 +9,7 @@ use swarm_client::{CallError, Client, call};
 use swarm_rpc::{ListStacksRequest, StackSummary};
 
 use super::summary::{failure_badge, health_badge};
-use super::{REFRESH_SECONDS, git, migration};
+use super::{REFRESH_SECONDS, git, migration, removal};
 use crate::cache::ClusterCache;
 use crate::cluster::ClusterState;
 use crate::cluster::service_summary::ServiceSummary;
@@ -54,11 +54,14 @@ pub async fn panel(
     permissions: &Permissions,
 ) -> Result<Html, CallError> {
     let stacks = call!(client, list_stacks, ListStacksRequest::default())?.stacks;
+    let (removed, stacks): (Vec<_>, Vec<_>) =
+        stacks.into_iter().partition(|stack| stack.is_removed);
     let _subscriber = cache.subscribe_when_ready().await;
 
     let cluster = cache.read();
     let is_empty = stacks.is_empty() && cluster.services.is_empty();
-    Ok(if is_empty { empty(permissions) } else { cards(&cluster, &stacks) })
+    let applications = if is_empty { empty(permissions) } else { cards(&cluster, &stacks) };
+    Ok(html! { (applications) (removal::links(&removed)) })
 }
 
 fn empty(permissions: &Permissions) -> Html {

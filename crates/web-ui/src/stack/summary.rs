@@ -4,7 +4,7 @@ use maud::{Html, html};
 use swarm_api::{Service, StackRevision};
 use swarm_rpc::GetStackResponse;
 
-use super::{Section, git, latest_revision};
+use super::{Section, git, latest_revision, removal};
 use crate::cluster::stack_health::{Health, StackHealth};
 use crate::cluster::{ClusterState, stack_name};
 use crate::permissions::Permissions;
@@ -43,26 +43,25 @@ pub fn status(
     let services: Vec<&Service> = services.collect();
     let health = StackHealth::new(cluster, &services);
     let revision = latest_revision(stack);
-    let removal = format!(
-        "Its services, networks, secrets, configs and revisions will be deleted{}. Volumes are \
-         preserved.",
-        if stack.follow.is_some() { ", and it will stop following its repository" } else { "" }
-    );
 
     html! {
         p {
-            (health_badge(health.health)) (failure_badge(stack.revisions.last()))
+            @if stack.is_removed {
+                span.badge.muted { "removed" }
+            } @else {
+                (health_badge(health.health)) (failure_badge(stack.revisions.last()))
+            }
             @if let Some(follow) = &stack.follow { " " (git::badges(follow, stack.drifted)) }
-            @if stack.modified && !stack.drifted { " " span.badge.warning { "modified" } }
+            @if stack.modified && !stack.drifted && !stack.is_removed {
+                " " span.badge.warning { "modified" }
+            }
             @if revision > 0 { " " span.muted { "revision " (revision) } }
         }
         (address::links(cluster, &services))
         @if permissions.may_change(name) {
             div.actions {
                 a.button href=(Section::Edit.url(name, 0)) { "Edit" }
-                button.danger type="button" data-post={ "/stack/" (name) "/remove" }
-                    data-title={ "Remove stack " (name) } data-confirm=(removal)
-                    data-next="/" { "Remove…" }
+                (removal::button(name, stack))
             }
         }
     }

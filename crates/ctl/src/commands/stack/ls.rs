@@ -23,6 +23,9 @@ const COLUMNS: &[Column] = &[("NAME", "Name"), ("SERVICES", "Services"), ("DEPLO
 
 #[derive(Args, Debug)]
 pub struct LsFlags {
+    /// Also list the removed stacks whose data is kept
+    #[arg(short, long)]
+    all: bool,
     #[command(flatten)]
     list: ListFlags,
 }
@@ -31,6 +34,7 @@ impl LsFlags {
     /// Lists stacks.
     pub async fn run(self, client: &Client) -> Result<()> {
         let mut stacks = call!(client, list_stacks, ListStacksRequest::default())?.stacks;
+        stacks.retain(|stack| self.all || !stack.is_removed);
         stacks.sort_by(|a, b| natural_cmp(&a.name, &b.name));
 
         let is_any_followed = stacks.iter().any(|stack| stack.follow.is_some());
@@ -41,7 +45,7 @@ impl LsFlags {
 }
 
 fn row(stack: StackSummary) -> Record {
-    let StackSummary { name, services, revision, follow, drifted, latest } = stack;
+    let StackSummary { name, services, revision, follow, drifted, latest, is_removed } = stack;
     let latest = latest.unwrap_or_default();
     let state = follow.as_ref().map_or("", |follow| follow.state().as_str());
     let status = follow.and_then(|follow| follow.status).unwrap_or_default();
@@ -57,7 +61,7 @@ fn row(stack: StackSummary) -> Record {
         .set("Name", name)
         .set("Services", services.to_string())
         .set("Revision", revision)
-        .set("Result", latest.result().as_str())
+        .set("Result", if is_removed { "removed" } else { latest.result().as_str() })
         .set("Reason", latest.reason())
         .set("Sync", state)
         .set("Commit", &status.applied_commit)

@@ -1,5 +1,5 @@
-//! `swarmctl stack rm`: removes all objects of a stack and waits for its tasks to stop. Tasks
-//! retain their networks, secrets and configs until they have stopped.
+//! `swarmctl stack rm`: removes a stack, lists what the managers have kept of it, and waits for its
+//! tasks to stop.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -7,7 +7,8 @@ use std::time::Duration;
 use anyhow::{Error, Result, anyhow, bail};
 use clap::Args;
 use swarm_api::{Task, time};
-use swarm_rpc::{ListNodesRequest, ListTasksRequest, RemoveStackRequest};
+use swarm_rpc::stack_part::{Fate, Type};
+use swarm_rpc::{ListNodesRequest, ListTasksRequest, RemoveStackRequest, RemoveStackResponse};
 use tokio::time::{Instant, sleep};
 
 use super::change::format_action;
@@ -33,6 +34,10 @@ pub struct RmFlags {
     /// stop grace period plus 1m)
     #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
     timeout: Option<Duration>,
+    /// Also delete the stack's managed volumes, and the secrets, configs, variables and history
+    /// that are otherwise kept for its data
+    #[arg(long, conflicts_with = "detach")]
+    purge: bool,
     /// Stack names
     #[arg(value_name = "STACK", required = true)]
     stacks: Vec<String>,
@@ -56,7 +61,7 @@ impl RmFlags {
 
     async fn remove_stack(&self, client: &Client, stack: &str) -> Result<()> {
         let services = list_stack_services(client, stack).await?;
-        let request = RemoveStackRequest { stack: stack.to_owned() };
+        let request = RemoveStackRequest { stack: stack.to_owned(), purge: false };
         let response = match call!(client, remove_stack, request) {
             Err(error) if is_not_found(&error) => {
                 output::diagnostic(format_args!("Nothing found in stack: {stack}"));
@@ -65,21 +70,20 @@ impl RmFlags {
             response => response?,
         };
 
-        for change in &response.changes {
-            output::line(format_action(change))?;
+        print_removed(&response)?;
+        if !self.purge {
+            print_kept(stack, &response);
         }
-        if !response.errors.is_empty() {
-            let summary = anyhow!("failed to remove some resources from stack: {stack}");
-            let errors = response.errors.into_iter().map(Error::msg);
-            return join_errors(std::iter::once(summary).chain(errors).collect());
-        }
+        let has_data = response.parts.iter().any(|part| part.fate() != Fate::Removed);
+        check_errors(stack, response)?;
 
         let ids: Vec<String> = services.into_iter().map(|service| service.id).collect();
-        if ids.is_empty() || self.detach.unwrap_or(false) {
-            Ok(())
-        } else {
-            self.wait_for_tasks(client, ids).await
+        if !ids.is_empty() && !self.detach.unwrap_or(false) {
+            self.wait_for_tasks(client, ids).await?;
         }
+
+        // A volume cannot be removed until its tasks have stopped.
+        if self.purge && has_data { purge(client, stack).await } else { Ok(()) }
     }
 
     async fn wait_for_tasks(&self, client: &Client, service_ids: Vec<String>) -> Result<()> {
@@ -118,6 +122,55 @@ impl RmFlags {
             sleep(POLL_INTERVAL).await;
         }
     }
+}
+
+/// Deletes what a removal has kept.
+async fn purge(client: &Client, stack: &str) -> Result<()> {
+    let request = RemoveStackRequest { stack: stack.to_owned(), purge: true };
+    let response = match call!(client, remove_stack, request) {
+        // The stack had only external data, and no values for it.
+        Err(error) if is_not_found(&error) => return Ok(()),
+        response => response?,
+    };
+
+    print_removed(&response)?;
+    print_kept(stack, &response);
+    check_errors(stack, response)
+}
+
+fn print_removed(response: &RemoveStackResponse) -> Result<()> {
+    for change in &response.changes {
+        output::line(format_action(change))?;
+    }
+    for part in response.parts.iter().filter(|part| part.fate() == Fate::Removed) {
+        if matches!(part.r#type(), Type::Volume | Type::Variable) {
+            output::line(format_args!("Removing {part}"))?;
+        }
+    }
+    Ok(())
+}
+
+/// Prints to stderr, so that stdout lists only what is removed, as with Docker.
+fn print_kept(stack: &str, response: &RemoveStackResponse) {
+    for part in response.parts.iter().filter(|part| part.fate() != Fate::Removed) {
+        output::diagnostic(format_args!("Keeping {part}"));
+    }
+    if response.parts.iter().any(|part| part.fate() == Fate::Kept) {
+        output::diagnostic(format_args!(
+            "A later deployment of {stack} uses these. To delete them, run 'swarmctl stack rm \
+             --purge {stack}'."
+        ));
+    }
+}
+
+fn check_errors(stack: &str, response: RemoveStackResponse) -> Result<()> {
+    if response.errors.is_empty() {
+        return Ok(());
+    }
+
+    let summary = anyhow!("failed to remove some resources from stack: {stack}");
+    let errors = response.errors.into_iter().map(Error::msg);
+    join_errors(std::iter::once(summary).chain(errors).collect())
 }
 
 fn grace_period(task: &Task) -> Duration {

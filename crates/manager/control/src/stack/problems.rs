@@ -38,6 +38,9 @@ impl Check<View> for FailedRevisions {
 
 fn check_latest_revision(view: &View, stack: &Stack, report: &mut Report) {
     let Some(latest) = stack.revisions.last() else { return };
+    if super::history::is_removed(view, stack) {
+        return;
+    }
     let Some(failed) = latest.outcome.as_ref().filter(|o| o.result().is_failure()) else { return };
 
     let summary = format!("revision {} {}", latest.number, failed.result().as_str());

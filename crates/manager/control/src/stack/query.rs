@@ -8,7 +8,8 @@ use swarm_raft_store::View;
 use swarm_rpc::prelude::*;
 use swarm_spec::volume_credentials::redacted_spec;
 
-use super::{diff, drift, manifest, outcome, revision};
+use super::data::StackData;
+use super::{diff, drift, history, manifest, outcome, parts, revision};
 use crate::context::ControlContext;
 use crate::operator::ownership::{has_members, stack_name};
 use crate::operator::restricted_client;
@@ -45,6 +46,7 @@ fn summarize(context: &ControlContext, view: &View, name: &str) -> StackSummary 
     summary.revision = stack.latest_revision();
     summary.follow = stack.follow.clone();
     summary.drifted = drift::has_drifted(view, stack);
+    summary.is_removed = history::is_removed(view, stack);
     summary
 }
 
@@ -83,6 +85,8 @@ pub async fn get(
         follow: stored.and_then(|stored| stored.follow.clone()),
         variables: stored.map(Stack::variable_values).unwrap_or_default().into_keys().collect(),
         drifted: stored.is_some_and(|stored| drift::has_drifted(&view, stored)),
+        is_removed: stored.is_some_and(|stored| history::is_removed(&view, stored)),
+        parts: parts::list(&view, stack, &StackData::find(&view, stack)),
         services: names(&objects.services),
         networks: networks.map(|annotations| annotations.name.clone()).collect(),
         secrets: names(&objects.secrets),
@@ -141,10 +145,9 @@ pub async fn compare(
     Ok(DiffStackResponse { changes })
 }
 
-/// Fails if no object belongs to `stack` and it is not followed.
+/// Fails if no object belongs to `stack`, and it is neither followed nor kept for its data.
 pub fn require_stack(view: &View, stack: &str) -> Result<(), ApiError> {
-    let is_followed = view.by_name::<Stack>(stack).is_some_and(|stack| stack.follow.is_some());
-    if is_followed || (!stack.is_empty() && has_members(view, stack)) {
+    if view.by_name::<Stack>(stack).is_some() || (!stack.is_empty() && has_members(view, stack)) {
         return Ok(());
     }
     Err(ApiError::NotFound(format!("stack {stack} not found")))

@@ -1,53 +1,87 @@
-//! Removes a stack in one transaction. Tasks retain their networks, secrets and configs until they
-//! have stopped.
+//! Removes a stack in one transaction, except for the [`parts`] that it keeps. Tasks retain their
+//! networks, secrets and configs until they have stopped.
 
 use swarm_access::error::ApiError;
 use swarm_api::natural_sort::natural_cmp;
 use swarm_api::object::Stored;
 use swarm_raft_store::Transaction;
 use swarm_rpc::prelude::*;
+use swarm_rpc::stack_part::Fate;
 
-use super::query;
+use super::data::StackData;
+use super::{parts, query};
 use crate::context::ControlContext;
 use crate::operator::ownership::members;
 use crate::stack::history;
-use crate::{network, operator, secret_config, service};
+use crate::volume::removal::Copies;
+use crate::{network, operator, secret_config, service, volume};
 
-/// Removes the stack's objects and revisions. As in Docker, an object that is in use outside the
-/// stack is retained.
+/// Removes a stack. As in Docker, an object that is in use outside the stack is retained.
 pub async fn remove(
     context: &ControlContext,
     request: RemoveStackRequest,
 ) -> Result<RemoveStackResponse, ApiError> {
-    let stack = request.stack.as_str();
-    operator::check_stack(context.client.as_ref(), stack)?;
+    operator::check_stack(context.client.as_ref(), &request.stack)?;
 
-    let response = context
-        .write_idempotent(|tx| {
-            query::require_stack(tx.view(), stack)?;
-            // Removing the history also ends following a repository. That comes first, because the
-            // secrets that hold the Git credentials cannot be removed until then.
-            history::remove(tx, stack)?;
-
-            let mut response = RemoveStackResponse::default();
-            remove_members::<Service>(tx, stack, &mut response, service::remove_one)?;
-            remove_members::<Secret>(
-                tx,
-                stack,
-                &mut response,
-                secret_config::remove_one::<Secret>,
-            )?;
-            remove_members::<Config>(
-                tx,
-                stack,
-                &mut response,
-                secret_config::remove_one::<Config>,
-            )?;
-            remove_members::<Network>(tx, stack, &mut response, network::remove_one)?;
-            Ok(response)
-        })
-        .await?;
+    let response = context.write_idempotent(|tx| remove_parts(context, tx, &request)).await?;
     Ok(response.unwrap_or_default())
+}
+
+fn remove_parts(
+    context: &ControlContext,
+    tx: &mut Transaction,
+    request: &RemoveStackRequest,
+) -> Result<RemoveStackResponse, ApiError> {
+    let stack = request.stack.as_str();
+    let before = tx.view().clone();
+    let data = StackData::find(&before, stack);
+
+    // A Docker client's stack has no history, so its volumes can be all that is left of it.
+    if data.own_volumes.is_empty() {
+        query::require_stack(&before, stack)?;
+    }
+
+    // Following a repository ends first, because the secrets that hold the Git credentials cannot be
+    // removed until then.
+    let keeps_values = !data.is_empty() && !request.purge;
+    if keeps_values {
+        history::unfollow(tx, stack)?;
+    } else {
+        history::remove(tx, stack)?;
+    }
+
+    let parts = parts::list(&before, stack, &data);
+    let mut response = RemoveStackResponse { parts, ..RemoveStackResponse::default() };
+    remove_members::<Service>(tx, stack, &mut response, service::remove_one)?;
+    if !keeps_values {
+        remove_members::<Secret>(tx, stack, &mut response, secret_config::remove_one::<Secret>)?;
+        remove_members::<Config>(tx, stack, &mut response, secret_config::remove_one::<Config>)?;
+    }
+    remove_members::<Network>(tx, stack, &mut response, network::remove_one)?;
+
+    if request.purge {
+        remove_volumes(context, tx, &data.own_volumes)?;
+        for part in response.parts.iter_mut().filter(|part| part.fate() == Fate::Kept) {
+            part.set_fate(Fate::Removed);
+        }
+    }
+    Ok(response)
+}
+
+/// Removes managed volumes as `volume rm` does. A volume that must stay fails the transaction, because
+/// the values that open it must then stay too.
+fn remove_volumes(
+    context: &ControlContext,
+    tx: &mut Transaction,
+    volumes: &[&Volume],
+) -> Result<(), ApiError> {
+    let now = context.clock.now();
+    for stored in volumes {
+        let mut volume = volume::lookup::managed(context, tx.view(), stored.name())?;
+        volume::operation::ensure_idle(&mut volume, now)?;
+        volume::removal::remove(tx, volume, Copies::Retain, now)?;
+    }
+    Ok(())
 }
 
 /// Removes the stack's objects of kind `T`, and adds the outcome for each to `response`. An object

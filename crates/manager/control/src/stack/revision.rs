@@ -67,7 +67,11 @@ pub fn record(
         latest.result().is_failure() || latest.result() == DeployResult::Superseded
     });
 
-    if has_changed || is_retry {
+    // So does a deployment after a removal.
+    let had_services = members::<Service>(before, writer.stack).next().is_some();
+    let was_removed = !had_services && !current.services.is_empty();
+
+    if has_changed || is_retry || was_removed {
         if let Some(replaced) = stack.revisions.last_mut() {
             replaced.outcome = replaced.outcome.take().map(|outcome| outcome.replaced(now));
         }

@@ -1,6 +1,6 @@
 //! The variables of a stack: the values with which the web UI and the syncs of a repository
-//! interpolate its Compose files. They are part of the `Stack` object, so they are removed with it,
-//! and are not part of a revision. Only [`reveal`] returns their values.
+//! interpolate its Compose files. They are part of the `Stack` object, which stays while the stack
+//! has data, and are not part of a revision. Only [`reveal`] returns their values.
 
 use prost::Message;
 use swarm_access::error::ApiError;

@@ -96,8 +96,8 @@ pub async fn get(context: &ControlContext) -> GetStackResponse {
 }
 
 pub async fn remove(context: &ControlContext) -> Result<RemoveStackResponse, String> {
-    let response = handlers::remove(context, RemoveStackRequest { stack: "shop".into() }).await;
-    response.map_err(|error| error.to_string())
+    let request = RemoveStackRequest { stack: "shop".into(), purge: false };
+    handlers::remove(context, request).await.map_err(|error| error.to_string())
 }
 
 /// Applies `change` to the stored spec of `shop_web`, as `service update` does.

@@ -4,6 +4,7 @@ mod authorization;
 mod data_updates;
 mod edits;
 mod outcomes;
+mod removal;
 mod revisions;
 mod sops_files;
 mod uploads;

@@ -27,7 +27,8 @@ pub async fn overview(Extension(user): Extension<User>) -> Panel {
     let client = user.connection.client();
     let mut problems = list(&client, String::new()).await?;
     problems.retain(Problem::is_unhealthy);
-    let stacks = call!(client, list_stacks, ListStacksRequest::default())?.stacks;
+    let mut stacks = call!(client, list_stacks, ListStacksRequest::default())?.stacks;
+    stacks.retain(|stack| !stack.is_removed);
 
     Ok(fragment_response(html! {
         @if !problems.is_empty() {

@@ -19,7 +19,7 @@ async fn revealed(context: &ControlContext) -> Result<Vec<String>, String> {
 }
 
 #[tokio::test]
-async fn variables_outlive_deployments_but_not_the_stack() {
+async fn variables_outlive_deployments_but_not_a_stack_without_data() {
     let context = test_context().await;
     let variables = Some(set("A", "hunter2"));
     let request = ApplyStackRequest { spec: Some(shop("a", "a")), variables, ..Default::default() };
