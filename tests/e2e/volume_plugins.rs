@@ -98,7 +98,14 @@ fn container_uses_rclone_across_a_daemon_crash() {
     assert!(run("swarmctl cp reader:/data/a - | tar -xO").contains('a'));
     wait_unmounted(&cluster, "m1");
 
-    run("swarmctl container rm reader && swarmctl volume prune -af && swarmctl volume rm files");
+    // A service without a container here can have one on another node.
+    run("swarmctl container rm reader");
+    let mount = "src=files,dst=/data,volume-driver=rclone";
+    run(&format!("swarmctl service create -d --name app --replicas 0 --mount {mount} busybox"));
+    let error = cluster.shell("m1", "swarmctl volume rm files").failure();
+    assert!(error.contains("in use by a service"), "{error}");
+
+    run("swarmctl service rm app && swarmctl volume prune -af && swarmctl volume rm files");
     assert!(!docker.get_raw("/volumes").unwrap().contains("files"));
     assert!(remote.path().join("a").exists());
 }

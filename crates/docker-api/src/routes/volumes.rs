@@ -154,12 +154,35 @@ pub async fn remove(
     }
 
     if !retire_if_managed(&api, &name).await? {
+        check_plugin_volume_is_unused(&api, &name).await?;
         match store.remove_any(&name, force).await {
             Err(EngineError::VolumeNotFound(_)) if force => {}
             result => result?,
         }
     }
     Ok(StatusCode::NO_CONTENT)
+}
+
+/// Fails with 409 if `name` is a plugin volume that a service mounts. The plugin may delete the data,
+/// which the tasks on other nodes can be using.
+async fn check_plugin_volume_is_unused(api: &Api, name: &str) -> Result<()> {
+    let may_be_plugin_volume = match api.engine().volumes().inspect(name).await {
+        Ok(details) => details.volume.is_plugin(),
+        Err(error) => matches!(error, EngineError::Plugin(_)),
+    };
+    if !may_be_plugin_volume {
+        return Ok(());
+    }
+
+    let references = &api.system_info().references;
+    if references.referenced_volumes(vec![name.to_owned()]).await?.is_empty() {
+        return Ok(());
+    }
+    let message = format!(
+        "remove {name}: volume is in use by a service, and its plugin may delete the data for all \
+         nodes: remove the service or its mount first"
+    );
+    Err(Error::new(StatusCode::CONFLICT, message))
 }
 
 /// Removes a managed volume from the cluster, which retains its data for a day. Returns `false` for
