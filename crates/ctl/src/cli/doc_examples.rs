@@ -7,7 +7,7 @@ use clap::error::ErrorKind;
 
 use super::Cli;
 
-const DOC_FILES: [&str; 2] = ["README.md", "deploy/demo/README.md"];
+const DOC_FILES: [&str; 3] = ["CHANGELOG.md", "README.md", "deploy/demo/README.md"];
 const DOC_DIRS: [&str; 5] =
     ["docs", "docs/tutorials", "docs/how-to", "docs/concepts", "docs/reference"];
 /// Generated from the command definitions. Its usage lines are not commands.

@@ -52,7 +52,7 @@ const COMMANDS: &[&str] = &[
     "volume verify",
 ];
 
-const NOTE: &str = "This command is experimental: its options and its output can change.";
+const NOTE: &str = "This command is experimental: read the changelog before you upgrade.";
 
 /// Adds a label to the summary of each listed command, and a note to its help and to that of its
 /// subcommands. `path` is the name of `command` without `swarmctl`.
