@@ -282,7 +282,7 @@ impl Process {
                 let udp = first.into();
                 let tcp = second.into();
                 let catalog = self.catalog.clone();
-                let origin = self.query_origin(&scope, fds.next());
+                let origin = self.query_origin(&scope, fds.next())?;
                 Box::pin(async move {
                     Ok(serve(udp, tcp, scope, catalog, origin, unknown_names, stop).await?)
                 })
@@ -302,15 +302,15 @@ impl Process {
         Ok(future)
     }
 
-    /// Returns where a resolver's upstream queries come from. `netns` is missing if the sockets were
-    /// opened by an earlier version, whose containers keep querying from the host until they stop.
-    fn query_origin(&self, scope: &Scope, netns: Option<OwnedFd>) -> Origin {
-        match netns {
-            Some(netns) if scope.has_own_upstreams => {
-                Origin::Container(Namespace::new(self.broker.clone(), netns))
-            }
-            _ => Origin::Host(self.cache.clone()),
+    /// Returns where a resolver's upstream queries come from. Fails if the container has its own
+    /// upstreams, but `netns` is missing.
+    fn query_origin(&self, scope: &Scope, netns: Option<OwnedFd>) -> io::Result<Origin> {
+        if !scope.has_own_upstreams {
+            return Ok(Origin::Host(self.cache.clone()));
         }
+
+        let netns = netns.ok_or_else(|| io::Error::other("expected three file descriptors"))?;
+        Ok(Origin::Container(Namespace::new(self.broker.clone(), netns)))
     }
 
     /// Removes a failed worker and closes the control connections, which prompts the agent to

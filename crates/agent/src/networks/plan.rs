@@ -159,12 +159,7 @@ pub fn wireguard_mesh(assignments: &Assignments, join_addresses: &[IpAddr]) -> M
 }
 
 fn mesh_peer(peer: &PeerAssignment) -> MeshPeer {
-    // Managers of an earlier version list no endpoints.
-    let listed = match peer.endpoints.as_slice() {
-        [] => std::slice::from_ref(&peer.data_path_addr),
-        endpoints => endpoints,
-    };
-    let endpoints = listed.iter().filter_map(|address| address.parse().ok()).collect();
+    let endpoints = peer.endpoints.iter().filter_map(|address| address.parse().ok()).collect();
 
     let mut keys = Vec::new();
     for key in &peer.tunnel_keys {

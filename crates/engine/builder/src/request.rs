@@ -29,8 +29,6 @@ const DOCKERIGNORE: &str = ".dockerignore";
 /// Prefix of the random name under which the Docker CLI sends a Dockerfile from outside the
 /// context. The CLI also appends that name to `.dockerignore`.
 const TEMP_DOCKERFILE_PREFIX: &str = ".dockerfile.";
-/// Name under which earlier versions of `swarmctl` send a Dockerfile from outside the context.
-const EXTERNAL_DOCKERFILE: &str = ".dockerfile.external";
 /// Maximum size in bytes of a file that is read into memory.
 const MAX_FILE_SIZE: u64 = 4 << 20;
 
@@ -277,7 +275,7 @@ impl Context {
             }
 
             for path in [path.as_str(), DOCKERIGNORE] {
-                if ignore.is_ignored(path) || path == EXTERNAL_DOCKERFILE {
+                if ignore.is_ignored(path) {
                     remove_file(&tree, Path::new(path))?;
                 }
             }

@@ -31,7 +31,7 @@ pub fn claim(
         return Vec::new();
     }
 
-    // A node from an earlier version has no join hostname, which would verify each new name.
+    // A stored node can lack a join hostname, and every new name would then count as verified.
     if stored.has_registered() && updated.join_hostname.is_empty() {
         stored.hostname().clone_into(&mut updated.join_hostname);
     }

@@ -64,15 +64,13 @@ pub struct Status {
     pub version: u32,
     /// Digest of the current [`Mesh`], or 0 if not configured.
     pub mesh: u64,
-    /// Port of the UDP sockets, if the process has them. Older versions omit it.
-    #[serde(default)]
+    /// Port of the UDP sockets, if the process has them.
     pub port: Option<u16>,
     /// Networks by VNI.
     pub networks: BTreeMap<u32, NetworkStatus>,
     /// Peers by node ID.
     pub peers: BTreeMap<String, PeerStatus>,
-    /// The peers without a direct route. Older versions omit it.
-    #[serde(default)]
+    /// The peers without a direct route.
     pub paths: Paths,
     /// Number of frames dropped since startup, by reason.
     pub dropped: BTreeMap<String, u64>,
