@@ -7,6 +7,7 @@ pub(crate) mod command;
 pub(crate) mod decode;
 pub(crate) mod history;
 pub(crate) mod key;
+pub(crate) mod migrate;
 pub(crate) mod node_index;
 pub(crate) mod object;
 pub(crate) mod selector;

@@ -9,10 +9,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use openraft::EntryPayload;
-use prost::Message;
+use swarm_api::Node;
 use swarm_api::id::IdBuf;
 use swarm_api::time::UnixTime;
-use swarm_api::{Node, RaftCommand};
 
 use crate::disk::backend;
 use crate::disk::backend::Backend;
@@ -26,6 +25,7 @@ use crate::raft::snapshot::SnapshotFile;
 use crate::raft::wire::Identity;
 use crate::raft::{Entry, LogId, Membership, SnapshotMeta, StoredMembership, Vote};
 use crate::tables::apply::apply;
+use crate::tables::decode::decode_command;
 use crate::tables::state::State;
 use crate::tables::transaction::Transaction;
 use crate::tables::version::{check_command, unsupported};
@@ -134,7 +134,7 @@ impl Replay {
                 self.state.version = index;
             }
             EntryPayload::Normal(command) => {
-                let command = RaftCommand::decode(command.0).map_err(|error| {
+                let command = decode_command(&self.state, &command.0).map_err(|error| {
                     let message = format!("log entry {index}: {error}");
                     std::io::Error::new(std::io::ErrorKind::InvalidData, message)
                 })?;

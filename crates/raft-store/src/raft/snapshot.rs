@@ -22,10 +22,10 @@ use super::wire::{AppliedRequest, SnapshotEnd, SnapshotHeader, SnapshotItem, Wir
 use super::{LogId, SnapshotMeta};
 use crate::disk::platform::{Platform, with_path};
 use crate::disk::seal::{RecordError, Sealer};
-use crate::tables::object;
 use crate::tables::object::KIND_COUNT;
 use crate::tables::state::State;
 use crate::tables::version::{check_readable, unsupported};
+use crate::tables::{migrate, object};
 use swarm_api::{Kind, Object};
 
 /// Maximum size of a snapshot chunk in bytes.
@@ -138,7 +138,7 @@ impl SnapshotDecoder {
             // A length prefix that spans two chunks is decoded once the next chunk arrives.
             let Ok(length) = prost::decode_length_delimiter(&mut body) else { break };
             let Some(encoded) = body.get(..length) else { break };
-            let item = SnapshotItem::decode(encoded).map_err(|_| WireError("snapshot"))?;
+            let item = decode_item(encoded).map_err(|_| WireError("snapshot"))?;
             insert_item(&mut self.state, item)?;
             self.item_count += 1;
             remaining = &body[length..];
@@ -155,6 +155,14 @@ impl SnapshotDecoder {
         self.state.version = version;
         Ok(self.state)
     }
+}
+
+fn decode_item(encoded: &[u8]) -> Result<SnapshotItem, prost::DecodeError> {
+    let mut item = SnapshotItem::decode(encoded)?;
+    if let Some(object) = &mut item.object {
+        migrate::snapshot_object(object, encoded)?;
+    }
+    Ok(item)
 }
 
 fn insert_item(state: &mut State, item: SnapshotItem) -> Result<(), WireError> {

@@ -14,6 +14,7 @@ use swarm_api::object::Stored;
 use swarm_api::store_action::Action;
 use swarm_api::{Object, RaftCommand, StoreAction, Task, TaskSpec};
 
+use super::migrate;
 use super::state::State;
 
 /// Field numbers, as in `proto/`.
@@ -31,8 +32,8 @@ enum Field {
     Declined,
 }
 
-/// Returns the same command as [`Message::decode`]. Its tasks share their specs with each other and
-/// with those in `state`.
+/// Returns the same command as [`Message::decode`], with its objects [migrated](migrate). Its tasks
+/// share their specs with each other and with those in `state`.
 pub(crate) fn decode_command(state: &State, bytes: &[u8]) -> Result<RaftCommand, DecodeError> {
     let mut decoder = Decoder { state, specs: HashMap::new() };
     decode_with(bytes, |command: &mut RaftCommand, field, body| {
@@ -66,13 +67,16 @@ impl<'a> Decoder<'a> {
     }
 
     fn object(&mut self, bytes: &'a [u8]) -> Result<Object, DecodeError> {
-        decode_with(bytes, |object: &mut Object, field, body| {
+        let mut object = decode_with(bytes, |object: &mut Object, field, body| {
             if field != OBJECT_TASK || object.object.is_some() {
                 return Ok(Field::Declined);
             }
             *object = self.task(body)?.into_object();
             Ok(Field::Handled)
-        })
+        })?;
+
+        migrate::object(&mut object, bytes)?;
+        Ok(object)
     }
 
     fn task(&mut self, bytes: &'a [u8]) -> Result<Task, DecodeError> {
