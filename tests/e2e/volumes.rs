@@ -2,6 +2,7 @@
 
 mod backups;
 mod database;
+mod effects;
 mod moves;
 mod placement;
 mod planned;

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use swarm_api::trust::MAX_ADMISSION_TIME;
 use swarm_rpc::control_client::ControlClient;
-use swarm_rpc::{ErrorReason, InfoRequest, InfoResponse, replica_read, request_id};
+use swarm_rpc::{ErrorReason, InfoRequest, InfoResponse, accept, replica_read, request_id};
+use swarm_spec::volume::accept::format_list;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::service::Interceptor;
@@ -44,19 +45,27 @@ pub type Control = ControlClient<InterceptedService<Transport, RequestIdIntercep
 pub struct RequestIdInterceptor {
     id: MetadataValue<Ascii>,
     allows_replica_reads: bool,
+    accepted: Option<MetadataValue<Ascii>>,
 }
 
 impl RequestIdInterceptor {
-    #[expect(clippy::expect_used, reason = "IDs are alphanumeric")]
-    fn new(allows_replica_reads: bool) -> Self {
-        let id = swarm_api::id::random_id();
-        Self { id: id.parse().expect("request ID should be ASCII"), allows_replica_reads }
+    #[expect(clippy::expect_used, reason = "IDs and the names of effects are printable ASCII")]
+    fn new(client: &Client) -> Self {
+        let parse = |text: String| text.parse().expect("metadata should be ASCII");
+        Self {
+            id: parse(swarm_api::id::random_id()),
+            allows_replica_reads: client.allows_replica_reads,
+            accepted: (!client.accepted.is_empty()).then(|| parse(format_list(&client.accepted))),
+        }
     }
 }
 
 impl Interceptor for RequestIdInterceptor {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
         request.metadata_mut().insert(request_id::HEADER, self.id.clone());
+        if let Some(names) = &self.accepted {
+            request.metadata_mut().insert(accept::HEADER, names.clone());
+        }
         if self.allows_replica_reads {
             replica_read::allow(&mut request);
         }
@@ -112,7 +121,7 @@ impl Client {
         F: Fn(Control) -> Fut,
         Fut: Future<Output = Result<Response<T>, Status>>,
     {
-        let interceptor = RequestIdInterceptor::new(self.allows_replica_reads);
+        let interceptor = RequestIdInterceptor::new(self);
         let mut retries = Retries::new(self, method);
 
         loop {

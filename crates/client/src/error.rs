@@ -1,9 +1,11 @@
 //! Errors from control API calls.
 
+use std::collections::BTreeSet;
 use std::io;
 
 use swarm_api::NodeRole;
 use swarm_rpc::{ErrorReason, InfoResponse, LocalState};
+use swarm_spec::volume::accept::{self, EffectName};
 use tonic::{Code, Status};
 
 /// Error returned by a failed call.
@@ -29,6 +31,18 @@ pub enum CallError {
 }
 
 impl CallError {
+    /// Returns the effects on data for which the request was rejected. Empty for any other error.
+    pub fn unaccepted_effects(&self) -> BTreeSet<EffectName> {
+        match self {
+            Self::Rejected(status)
+                if ErrorReason::from_status(status) == ErrorReason::UnacceptedEffects =>
+            {
+                accept::parse_list(&ErrorReason::cause(status)).unwrap_or_default()
+            }
+            _ => BTreeSet::new(),
+        }
+    }
+
     /// Classifies a failed call using the node's `info`, which is `None` if the daemon no longer
     /// responds.
     pub(crate) fn new(status: Status, info: Option<InfoResponse>) -> Self {

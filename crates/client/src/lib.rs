@@ -134,6 +134,7 @@ pub mod volume;
 mod vulnerability;
 pub mod watch;
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::io;
 use std::path::PathBuf;
@@ -157,6 +158,7 @@ use swarm_rpc::snapshots_client::SnapshotsClient;
 use swarm_rpc::usage_client::UsageClient;
 use swarm_rpc::vulnerabilities_client::VulnerabilitiesClient;
 use swarm_rpc::watch_client::WatchClient;
+use swarm_spec::volume::accept::EffectName;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tonic::body::Body;
 use tonic::codegen::http::{Request, Response};
@@ -188,6 +190,8 @@ pub struct Client {
     transport: Transport,
     /// Whether the connected manager may serve reads from its local replica.
     allows_replica_reads: bool,
+    /// The effects on data that each request accepts.
+    accepted: BTreeSet<EffectName>,
     /// Maximum time to retry a call while there is no leader.
     retry_timeout: Duration,
     /// Timeout for one attempt of a call.
@@ -262,6 +266,7 @@ impl Client {
         Self {
             transport,
             allows_replica_reads: false,
+            accepted: BTreeSet::new(),
             retry_timeout: call::RETRY_TIMEOUT,
             attempt_timeout: call::ATTEMPT_TIMEOUT,
             on_retry: None,
@@ -289,6 +294,12 @@ impl Client {
     /// up to date.
     pub fn with_replica_reads(self) -> Self {
         Self { allows_replica_reads: true, ..self }
+    }
+
+    /// Lets each request have these effects on data. [`CallError::unaccepted_effects`] returns the
+    /// names that a rejected request lacks.
+    pub fn with_accepted(self, accepted: BTreeSet<EffectName>) -> Self {
+        Self { accepted, ..self }
     }
 
     /// Returns a control API client that attaches the interceptor's request ID to every request.

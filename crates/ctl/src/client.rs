@@ -4,6 +4,7 @@
 pub mod fan_out;
 pub mod target;
 
+use std::collections::BTreeSet;
 use std::io;
 use std::ops::Deref;
 use std::path::Path;
@@ -15,6 +16,7 @@ use swarm_client::endpoint::Endpoint;
 use swarm_client::volume::REPOSITORY_TIMEOUT;
 use swarm_client::{CallError, Connection, Control, format_cause, is_transient};
 use swarm_rpc::InfoResponse;
+use swarm_spec::volume::accept::EffectName;
 use tonic::{Response, Status};
 
 use crate::client::target::DaemonTarget;
@@ -128,6 +130,11 @@ impl Client {
     pub fn with_registry_timeout(&self) -> Self {
         let timeout = 3 * swarm_api::registry_content::STORAGE_TIMEOUT;
         Client { daemon: self.daemon.clone().with_attempt_timeout(timeout), ..self.clone() }
+    }
+
+    /// Returns a client whose requests may have these effects on data.
+    pub fn with_accepted_effects(&self, names: BTreeSet<EffectName>) -> Self {
+        Client { daemon: self.daemon.clone().with_accepted(names), ..self.clone() }
     }
 
     /// Returns a client for requests that check all nodes before an upgrade.

@@ -1,5 +1,6 @@
 //! Command input: files, stdin (`-`) and confirmation prompts.
 
+pub mod accept;
 pub mod archive;
 pub mod block_io;
 pub mod filter;

@@ -8,6 +8,5 @@ pub mod inspect;
 pub mod problems;
 pub mod progress;
 pub mod task_list;
-pub mod unprotected_data;
 pub mod usage;
 pub mod volume_progress;

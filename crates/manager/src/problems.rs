@@ -30,7 +30,7 @@ pub fn core_checks() -> Checks<View> {
     checks.add(swarm_control::stack::problems::Quotas);
     checks.add(swarm_control::policy::transitions::PendingPolicies);
     checks.add(swarm_control::volume::problems::VolumePlacement);
-    checks.add(swarm_control::volume::unprotected::UnprotectedData);
+    checks.add(swarm_control::volume::local_data::UnprotectedData);
     checks.add(swarm_control::volume::standby::StandbyCopies);
     checks
 }

@@ -259,15 +259,31 @@ function showToast(text, isError) {
   showToast.timer = setTimeout(() => (toast.hidden = true), isError ? 15000 : 4000);
 }
 
-// Posts a form, authenticated with the page key. Returns `[body, ok]` for the caller to display.
-async function postForm(path, fields) {
-  const headers = { "x-swarm-page": pageKey() };
+// Posts a form, authenticated with the page key. Returns `[body, ok]` for the caller to display. If the change is rejected for
+// its effects on data, the user can accept exactly those, and the form is posted again.
+async function postForm(path, fields, accepted = "") {
+  const headers = { "x-swarm-page": pageKey(), ...(accepted && { "x-swarm-accept": accepted }) };
   try {
     const response = await fetch(path, { method: "POST", headers, body: new URLSearchParams(fields) });
-    return [await response.text(), response.ok];
+    const text = await response.text();
+    const effects = response.headers.get("x-swarm-accept");
+    if (!effects) return [text, response.ok];
+
+    if (!(await askToAccept(text))) return ["Nothing was changed.", false];
+    return postForm(path, fields, accepted ? `${accepted},${effects}` : effects);
   } catch {
     return ["no response from the server: the operation may or may not have completed", false];
   }
+}
+
+// Shows the effects of a change on data. Resolves to whether the user accepts them.
+async function askToAccept(description) {
+  const opener = document.activeElement;
+  const effects = createElement("pre", { class: "effects" }, description);
+  const isAccepted = await askConfirmation(createElement("button", { class: "danger" }), "This change affects your data",
+    "Continue only if you intend the following.", "Accept and continue", effects);
+  opener?.focus();
+  return isAccepted;
 }
 
 // Shows a confirmation dialog for `button`, with optional extra `fields`. Resolves to whether the user confirmed.

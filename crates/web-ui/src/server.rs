@@ -3,6 +3,7 @@
 mod auth;
 pub mod authenticator;
 mod budget;
+mod change;
 mod deploy;
 mod error;
 pub mod login;
@@ -34,6 +35,7 @@ use swarm_rpc::{LogContext, LogSelector};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use self::authenticator::Authenticator;
+use self::change::{ChangeError, Changer};
 use self::error::HttpError;
 use crate::action::{ServiceAction, set_availability};
 use crate::asset::ASSETS;
@@ -400,20 +402,20 @@ struct ActionForm {
 }
 
 async fn run_service_action(
-    Extension(user): Extension<User>,
+    Changer(client): Changer,
     Path((name, action)): Path<(String, String)>,
     Form(form): Form<ActionForm>,
-) -> Result<String, HttpError> {
+) -> Result<String, ChangeError> {
     let action = ServiceAction::parse(&action, &form.value)
         .map_err(|error| HttpError::invalid(error.to_string()))?;
-    Ok(action.execute(&user.connection.client(), &name).await?)
+    Ok(action.execute(&client, &name).await?)
 }
 
 async fn run_node_action(
-    Extension(user): Extension<User>,
+    Changer(client): Changer,
     Path((id, action)): Path<(String, String)>,
-) -> Result<String, HttpError> {
-    Ok(set_availability(&user.connection.client(), &id, &action).await?)
+) -> Result<String, ChangeError> {
+    Ok(set_availability(&client, &id, &action).await?)
 }
 
 fn fragment_response(markup: maud::Html) -> Html<String> {

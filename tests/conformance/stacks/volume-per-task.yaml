@@ -7,4 +7,4 @@ services:
     deploy: {replicas: 3}
 volumes:
   data: {name: "store-{{.Task.Slot}}"}
-  log: {name: '{{.Service.Name}}-log'}
+  log: {name: '{{.Service.Name}}-log', labels: {swarm.sharing: per-node}}

@@ -59,6 +59,7 @@ services:
 volumes:
   db:
   content:
+    labels: {swarm.sharing: all}
 
 secrets:
   db_password:

@@ -120,7 +120,8 @@ fn peer_authentication_works_over_shared_socket(cluster: &Cluster) {
     // Private services have the same IDs only within a stack.
     let base = |name: &str, stack: &str| {
         let label = format!("--label com.docker.stack.namespace={stack}");
-        let flags = format!("--userns private {label} --mount src={stack}_v,dst=/v");
+        let mount = format!("src={stack}_v,dst=/v,volume-label=swarm.sharing=all");
+        let flags = format!("--userns private {label} --mount {mount}");
         host_uid(&start(cluster, name, &format!("{flags} busybox sleep 1000")))
     };
     let (a, b, other) = (base("shop_a", "shop"), base("shop_b", "shop"), base("blog_a", "blog"));
@@ -170,7 +171,7 @@ fn host_socket_falls_back_only_for_root(cluster: &Cluster) {
     let bind = format!("--mount type=bind,src={},dst=/bus", dir.path().display());
     start(cluster, "as-root", &format!("{bind} busybox sleep 1000"));
     assert!(mode(cluster, "as-root").starts_with("host connecting to the host socket"));
-    let user = start(cluster, "as-user", &format!("{bind} --user 1000 busybox sleep 1000"));
+    let user = start(cluster, "as-user", &format!("{bind} --user 1000 busybox sleep 2000"));
     assert_eq!((mode(cluster, "as-user").as_str(), host_uid(&user)), ("private", 1000));
 }
 

@@ -208,6 +208,8 @@ async fn move_or_cancel(world: &World, control: &Control) -> Result<String, Stat
 fn add_volumes(spec: &mut ServiceSpec, number: usize) {
     let volumes = if number < VOLUME_COUNT { number..=number } else { 0..=1 };
     let container = spec.task.get_or_insert_default().container.get_or_insert_default();
+    // Services that share a volume must run different programs.
+    container.args = vec![number.to_string()];
     for volume in volumes {
         container.mounts.push(Mount {
             source: format!("v{volume}"),

@@ -13,6 +13,7 @@ mod shared_changes;
 mod stack_part_name;
 mod state_version;
 
+pub mod accept;
 pub mod audit;
 pub mod decoded_size;
 pub mod history;

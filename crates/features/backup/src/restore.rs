@@ -13,11 +13,11 @@ use swarm_api::time::UnixTime;
 use swarm_control::context::ControlContext;
 use swarm_control::operator;
 use swarm_control::volume::movement::{check_destination, companions};
-use swarm_control::volume::users::VolumeUsers;
 use swarm_control::volume::{lookup, operation};
 use swarm_identity::backup_target;
 use swarm_orchestrator::meets_constraints;
 use swarm_orchestrator::volume::unavailable_reason;
+use swarm_orchestrator::volume::users::VolumeUsers;
 use swarm_raft_store::View;
 use swarm_rpc::prelude::*;
 

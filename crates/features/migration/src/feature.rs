@@ -37,13 +37,22 @@ impl Feature for Migration {
     }
 
     fn add_services(&self, core: &Core, services: &mut Services) {
-        let service = MigrationService { context: core.context.clone(), state: self.state.clone() };
+        let service =
+            MigrationService { context: migration_context(core), state: self.state.clone() };
         services.add_forwarded(MigrationsServer::new(service));
     }
 
     fn add_leader_controllers(&self, core: &Core, _: &Term, controllers: &mut Controllers) {
-        let mut context = core.context.clone();
+        let mut context = migration_context(core);
         context.user = AUTHOR.into();
         controllers.add(Mover::new(context, self.state.clone()));
     }
+}
+
+/// The assessment of a stack decides about its data. The steps then exchange the services for forms
+/// without mounts and back, which must not fail while the stack is stopped.
+fn migration_context(core: &Core) -> ControlContext {
+    let mut context = core.context.clone();
+    context.acceptance.is_unconditional = true;
+    context
 }

@@ -33,6 +33,10 @@ pub enum ApiError {
     /// The named stack no longer has the state that the request expects.
     #[error("stack {0} has changed since the preview: preview the changes again")]
     StackChanged(String),
+    /// The change has effects on data that the request does not accept. Contains the message, and
+    /// the names of the effects, separated by commas.
+    #[error("{0}")]
+    UnacceptedEffects(String, String),
     /// The feature is not supported.
     #[error("{0}")]
     Unsupported(String),
@@ -141,6 +145,9 @@ impl From<ApiError> for Status {
             ApiError::Conflict(_) => Self::failed_precondition(message),
             ApiError::StackChanged(_) => {
                 ErrorReason::StackChanged.status(Code::FailedPrecondition, message, "")
+            }
+            ApiError::UnacceptedEffects(_, names) => {
+                ErrorReason::UnacceptedEffects.status(Code::InvalidArgument, message, &names)
             }
             ApiError::Unsupported(_) => Self::unimplemented(message),
             ApiError::Denied(_) => Self::permission_denied(message),

@@ -1,6 +1,6 @@
 //! Per-request context for control API handlers: the caller, consistent reads and new IDs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use swarm_access::audit::CallerName;
@@ -15,8 +15,10 @@ use swarm_api::version::MinorVersion;
 use swarm_api::{ApiClient, Cluster, ManagerStatus, Node, id};
 use swarm_controller::clock::Clock;
 use swarm_identity::cluster_keys::SavedKeys;
+use swarm_orchestrator::volume::effect::Acceptance;
 use swarm_raft_store::{Store, View};
 use swarm_rpc::{request_id, version_skew};
+use swarm_spec::volume::accept::{self, EffectName};
 use tonic::{Request, Status};
 
 use crate::Sops;
@@ -42,6 +44,8 @@ pub struct ControlContext {
     /// `None` if this manager stores no keys.
     pub saved_keys: Option<SavedKeys>,
     pub write_checks: WriteChecks,
+    /// The effects on data that the writes of this request may have.
+    pub acceptance: Acceptance,
     pub(crate) statuses: StatusCache,
     pub(crate) pinned_views: PinnedViews,
     /// The RPC name and request ID. `None` if the client sent no ID.
@@ -65,6 +69,7 @@ impl ControlContext {
             sops: None,
             saved_keys: None,
             write_checks: WriteChecks::default(),
+            acceptance: Acceptance::default(),
             statuses: StatusCache::default(),
             pinned_views: PinnedViews::default(),
             idempotency_key: None,
@@ -95,6 +100,7 @@ impl ControlContext {
         let mut context =
             Self { idempotency_key, caller_version, replica_read, client, user, ..self.clone() };
         context.write_checks.admission = self.admission().for_request(retry_key);
+        context.acceptance.names = accepted_names(request)?;
         Ok(context)
     }
 
@@ -109,9 +115,17 @@ impl ControlContext {
             user: self.user.clone(),
             sops: self.sops.clone(),
             caller_version: self.caller_version,
+            acceptance: self.acceptance.clone(),
             write_checks,
             ..Self::new(Store::from_view(view), Managers::Standalone, self.clock.clone())
         }
+    }
+
+    /// Returns the context for a request that restores earlier specs, with their earlier labels.
+    pub(crate) fn for_rollback(&self) -> Self {
+        let mut context = self.clone();
+        context.acceptance.is_rollback = true;
+        context
     }
 
     /// Returns the check that applies the trust policy to the images that this request deploys.
@@ -165,6 +179,16 @@ fn validated_request_id<T>(request: &Request<T>) -> Result<Option<&str>, Status>
             request_id::HEADER
         ))),
     }
+}
+
+/// Returns the effects on data that the request accepts.
+fn accepted_names<T>(request: &Request<T>) -> Result<BTreeSet<EffectName>, ApiError> {
+    let mut names = BTreeSet::new();
+    for value in request.metadata().get_all(swarm_rpc::accept::HEADER) {
+        let list = accept::parse_list(&String::from_utf8_lossy(value.as_encoded_bytes()));
+        names.extend(list.map_err(|error| ApiError::Invalid(error.to_string()))?);
+    }
+    Ok(names)
 }
 
 /// Returns the cluster object. Fails only while the cluster is being initialized.

@@ -7,6 +7,7 @@ use swarm_access::error::ApiError;
 use swarm_api::id::{Id, IdBuf};
 use swarm_api::object::Stored;
 use swarm_api::time::UnixTime;
+use swarm_orchestrator::volume::effect;
 use swarm_raft_store::{View, quorum};
 use swarm_rpc::prelude::*;
 use tokio::sync::Semaphore;
@@ -14,14 +15,13 @@ use tokio_util::sync::CancellationToken;
 
 use crate::context::ControlContext;
 use crate::redact;
-use crate::service::volume_warnings;
 use crate::task::find::{hostname, is_live, service_or_task, task_hostname};
+use crate::volume::describe;
 
 mod apply;
 mod lost_image;
 mod no_tasks;
 mod rpc;
-mod volume_note;
 
 use apply::{Affected, ApplyResult, apply, require_change};
 
@@ -115,7 +115,8 @@ pub async fn simulate(
     if stack.is_none() {
         let changed = simulated.store.view();
         warnings.extend(trust_warnings(&changed, &affected));
-        warnings.extend(volume_warnings::for_new_sharing(&before, &changed));
+        let effects = describe::warnings(&before, &changed, context.clock.now());
+        warnings.extend(swarm_api::warning::lines(&effects));
     }
     if request.validate_only {
         return Ok(SimulateChangeResponse { stack, warnings, ..Default::default() });
@@ -315,7 +316,7 @@ fn diff_slot(
         }
     }
 
-    slot.volume_note = volume_note::describe(before, after, old, new);
+    slot.volume_note = describe::arrivals(&effect::arrivals(before, after, old, new));
     Some(slot)
 }
 

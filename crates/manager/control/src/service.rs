@@ -28,6 +28,7 @@ pub mod causes;
 pub mod declarative;
 pub mod image_access;
 mod lookups;
+mod mount_warnings;
 mod network_policy;
 pub mod one_off;
 pub mod ports;
@@ -37,7 +38,6 @@ mod resolve;
 mod rpc;
 pub mod symptoms;
 mod validate;
-pub(crate) mod volume_warnings;
 pub(crate) mod warnings;
 
 /// Number of tasks above which `get` omits the outcome. Computing it reads all of them, and most
@@ -72,9 +72,11 @@ pub async fn batch_update(
     let updates: Vec<ServiceUpdate> =
         updates.into_iter().map(ServiceUpdate::from_request).collect::<Result<_, _>>()?;
 
+    let has_rollback = updates.iter().any(|update| update.spec.is_none());
+    let context = if has_rollback { &context.for_rollback() } else { context };
+
     let now = context.clock.now();
-    let before_request = context.store.view();
-    let written_ids = context
+    let written = context
         .write_idempotent(|tx| {
             let before = tx.view().clone();
             for request in &removals {
@@ -100,14 +102,14 @@ pub async fn batch_update(
             for id in &ids {
                 addresses::check(&before, tx.view(), id)?;
             }
-            Ok(ids)
+            Ok((ids, before, tx.view().clone()))
         })
         .await?;
 
     // If an earlier attempt of this request has committed the change, the transaction did not run,
     // and the services are found by the references in the request.
-    let references: Vec<String> = match written_ids {
-        Some(ids) => ids.into_iter().map(String::from).collect(),
+    let references: Vec<String> = match &written {
+        Some((ids, ..)) => ids.iter().cloned().map(String::from).collect(),
         None => {
             let created = new_services.iter().map(|service| service.id.clone());
             let updated = updates.iter().map(|update| update.request.service_id.clone());
@@ -121,8 +123,9 @@ pub async fn batch_update(
         services.push(view.resolve::<Service>(reference)?.clone());
     }
 
-    let warnings =
-        warning::lines(&warnings::for_change(context, &before_request, &view, &services));
+    let (before, after) =
+        written.as_ref().map_or((&view, &view), |(_, before, after)| (before, after));
+    let warnings = warning::lines(&warnings::for_change(context, before, after, &services));
     let services = services.into_iter().map(redact::service).collect();
     Ok(BatchUpdateServicesResponse { services, warnings })
 }

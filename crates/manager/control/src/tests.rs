@@ -16,6 +16,7 @@ mod attachments;
 mod container_attachments;
 mod containment;
 mod credentials;
+mod data_safety;
 mod image_access;
 mod networks;
 mod nodes;
@@ -24,7 +25,6 @@ mod placement;
 mod requests;
 mod services;
 mod stacks;
-mod volume_sharing;
 mod volumes;
 
 #[tokio::test]

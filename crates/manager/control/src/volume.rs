@@ -3,8 +3,10 @@
 
 pub mod abandon;
 pub mod copies;
+pub(crate) mod describe;
 pub mod health;
 pub mod list;
+pub mod local_data;
 pub mod lookup;
 pub mod movement;
 pub mod operation;
@@ -13,5 +15,3 @@ pub mod removal;
 pub mod reported;
 mod rpc;
 pub mod standby;
-pub mod unprotected;
-pub mod users;

@@ -5,10 +5,10 @@
 mod admission;
 mod base_version;
 mod check;
+mod data_safety;
 mod disk_space;
 mod object_size;
 mod required_features;
-mod volume_sharing;
 
 use swarm_access::error::ApiError;
 use swarm_api::id::IdBuf;
@@ -90,7 +90,7 @@ impl ControlContext {
         object_size::check(tx)?;
         operator::check(self.client.as_ref(), tx)?;
         policy::check(self.client.as_ref(), tx)?;
-        volume_sharing::check(before, tx)?;
+        data_safety::check(&self.acceptance, before, tx)?;
 
         for check in self.write_checks.iter() {
             check.validate(self, tx)?;

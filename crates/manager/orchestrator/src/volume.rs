@@ -18,8 +18,8 @@
 //! - `copies` reconciles a volume with the inventories of the nodes, and expires outdated copies.
 //! - `binding` determines the volumes that a task needs, and `adopt` binds tasks that are already
 //!   assigned.
-//! - `sharing` finds the changes that would give a volume a second writer by accident.
-//! - `unmanaged` finds data that exists before its volume does.
+//! - `locate` finds data that exists before its volume does, and `users` the services of a name.
+//! - `effect` predicts with those rules what a change would do to data, before it is committed.
 //! - `site` determines where a task can run, and `automatic_move` moves its volumes if it cannot
 //!   run there.
 //! - `standby` places the standby copy and schedules its passes, and `failover` switches to it.
@@ -33,17 +33,18 @@ pub(crate) mod adopt;
 pub mod automatic_move;
 pub(crate) mod binding;
 mod copies;
+pub mod effect;
 pub mod failover;
+pub(crate) mod locate;
 mod operation;
 pub mod planned_absence;
 pub mod recovery;
 pub(crate) mod replace;
 mod retry;
 pub mod returned_node;
-pub mod sharing;
 pub(crate) mod site;
 mod standby;
-pub(crate) mod unmanaged;
+pub mod users;
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -6,6 +6,7 @@ use axum::response::Html;
 use swarm_client::call;
 use swarm_rpc::UpdateStackVariablesRequest;
 
+use super::change::{ChangeError, Changer};
 use super::error::HttpError;
 use super::{Server, fragment_response};
 use crate::session::User;
@@ -28,9 +29,9 @@ pub(super) async fn preview(
 pub(super) async fn apply(
     State(server): State<Server>,
     Extension(user): Extension<User>,
+    Changer(client): Changer,
     Form(fields): Form<Vec<(String, String)>>,
-) -> Result<String, HttpError> {
-    let client = user.connection.client();
+) -> Result<String, ChangeError> {
     let draft = parse(&user, &fields)?;
 
     let result = server.0.deployer.apply(&client, &draft).await?;

@@ -16,6 +16,7 @@ use swarm_rpc::{
     SuspendStackRequest, SyncStackRequest, UnfollowStackRequest,
 };
 
+use super::change::{ChangeError, Changer};
 use super::error::HttpError;
 use super::{Server, deploy, fragment_response};
 use crate::page::{self, Layout};
@@ -249,17 +250,16 @@ async fn follow_repository(
 }
 
 async fn run_action(
-    Extension(user): Extension<User>,
+    Changer(client): Changer,
     Path((name, action)): Path<(String, String)>,
     Query(query): Query<RevisionQuery>,
-) -> Result<String, HttpError> {
-    let client = user.connection.client();
+) -> Result<String, ChangeError> {
     let stack = name.clone();
 
     let outcome = match action.as_str() {
         "rollback" => return roll_back(&client, stack, query).await,
-        "remove" => return remove(&client, RemoveStackRequest { stack, purge: false }).await,
-        "purge" => return purge(&client, stack).await,
+        "remove" => return Ok(remove(&client, RemoveStackRequest { stack, purge: false }).await?),
+        "purge" => return Ok(purge(&client, stack).await?),
         "sync" => call!(client, sync_stack, SyncStackRequest { stack }).map(|_| "Syncing"),
         "suspend" => {
             call!(client, suspend_stack, SuspendStackRequest { stack }).map(|_| "Suspended")
@@ -268,7 +268,7 @@ async fn run_action(
         "unfollow" => {
             call!(client, unfollow_stack, UnfollowStackRequest { stack }).map(|_| "Unfollowed")
         }
-        _ => return Err(HttpError::not_found()),
+        _ => return Err(HttpError::not_found().into()),
     };
     Ok(format!("{} {name}", outcome?))
 }
@@ -277,9 +277,9 @@ async fn roll_back(
     client: &Client,
     stack: String,
     query: RevisionQuery,
-) -> Result<String, HttpError> {
+) -> Result<String, ChangeError> {
     if query.state.is_empty() {
-        return Err(HttpError::invalid("preview the rollback before you apply it".into()));
+        return Err(HttpError::invalid("preview the rollback before you apply it".into()).into());
     }
 
     let message = format!("Rolled back {stack} to revision {}", query.revision);

@@ -64,7 +64,7 @@ impl Deployer {
         let (request, warnings) = self.prepare(client, draft).await?;
         let hash = request_hash(&request);
         let sources = request.spec.as_ref().map(|spec| spec.sources.clone()).unwrap_or_default();
-        let response = StackChange::Deploy(request).simulate(client).await?;
+        let response = plan::simulate(client, StackChange::Deploy(request)).await?;
 
         // Read after the dry run, so that a concurrent change invalidates the token.
         let current = match get(client, draft.stack(), 0).await {

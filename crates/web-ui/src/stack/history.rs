@@ -110,7 +110,7 @@ pub async fn changes(client: &Client, name: &str, number: u64) -> Result<Html, C
 pub async fn rollback(client: &Client, name: &str, number: u64) -> Result<Html, CallError> {
     let request =
         RollbackStackRequest { stack: name.to_owned(), revision: number, ..Default::default() };
-    let response = StackChange::Rollback(request).simulate(client).await?;
+    let response = plan::simulate(client, StackChange::Rollback(request)).await?;
 
     let current = get(client, name, 0).await?;
     let target = get(client, name, number).await?;

@@ -3,10 +3,26 @@
 use maud::{Html, html};
 use swarm_api::natural_sort::natural_cmp;
 use swarm_api::{ChangeAction, ObjectChange};
+use swarm_client::stack::StackChange;
+use swarm_client::{CallError, Client};
 use swarm_rpc::{SimulateChangeResponse, SimulatedSlot};
 
 /// Maximum number of tasks to list.
 const MAX_SLOTS: usize = 200;
+
+/// Runs a dry run. Effects on data do not prevent a preview, which shows them as warnings. The user
+/// is asked to accept them when applying the change.
+pub async fn simulate(
+    client: &Client,
+    change: StackChange,
+) -> Result<SimulateChangeResponse, CallError> {
+    let result = change.clone().simulate(client).await;
+    let effects = result.as_ref().err().map(CallError::unaccepted_effects).unwrap_or_default();
+    if effects.is_empty() {
+        return result;
+    }
+    change.simulate(&client.clone().with_accepted(effects)).await
+}
 
 /// Renders the result of a dry run, followed by the differences of the Compose files.
 pub fn render(response: &SimulateChangeResponse, source_diff: &Html) -> Html {

@@ -4,6 +4,7 @@
 use super::ServiceSpec;
 use super::container::ContainerSpec;
 use super::endpoint::{EndpointSpec, PortConfig};
+use super::mount::Mount;
 use super::task::NetworkAttachmentConfig;
 
 impl ServiceSpec {
@@ -60,6 +61,10 @@ fn inherit_addresses(network: &mut NetworkAttachmentConfig, stored: &ServiceSpec
 }
 
 fn inherit_container(container: &mut ContainerSpec, stored: ContainerSpec) {
+    for mount in &mut container.mounts {
+        inherit_volume_policies(mount, &stored.mounts);
+    }
+
     container.userns.inherit(stored.userns);
     container.docker_socket.inherit(stored.docker_socket);
     container.post_start.inherit(stored.post_start);
@@ -78,6 +83,34 @@ fn inherit_container(container: &mut ContainerSpec, stored: ContainerSpec) {
         && apparmor.mode == stored.mode
     {
         apparmor.profile.inherit(stored.profile);
+    }
+}
+
+/// Keeps the backups and the standby copy of a volume. `docker stack deploy` drops `x-backup` and
+/// `x-standby`, and `--mount-add` replaces all labels of a mount.
+fn inherit_volume_policies(mount: &mut Mount, stored: &[Mount]) {
+    let is_volume = mount.r#type.is_empty() || mount.r#type.eq_ignore_ascii_case("volume");
+    if !is_volume || mount.read_only || mount.source.is_empty() {
+        return;
+    }
+
+    let writable = || stored.iter().filter(|stored| !stored.read_only);
+    let predecessor = writable()
+        .find(|stored| stored.source == mount.source)
+        .or_else(|| writable().find(|stored| stored.target == mount.target));
+    let Some(old) = predecessor.and_then(|stored| stored.volume_options.as_ref()) else { return };
+
+    // A client that sets any label of a policy, including `swarm.backup=off`, replaces all of them.
+    for policy in ["swarm.backup", "swarm.standby"] {
+        let prefix = format!("{policy}.");
+        let mut requested = mount.volume_options.iter().flat_map(|options| options.labels.keys());
+        if requested.any(|key| key == policy || key.starts_with(&prefix)) {
+            continue;
+        }
+
+        for (key, value) in old.labels.iter().filter(|(key, _)| key.starts_with(&prefix)) {
+            mount.volume_options.get_or_insert_default().labels.insert(key.clone(), value.clone());
+        }
     }
 }
 

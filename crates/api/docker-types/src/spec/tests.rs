@@ -23,6 +23,37 @@ fn set(spec: &mut Value, pointer: &str, value: Value) {
     spec.pointer_mut(parent).unwrap()[key] = value;
 }
 
+#[test]
+fn update_keeps_backups_and_standby_copies_unless_it_says_off() {
+    let with_labels = |source: &str, labels: Value| {
+        let options = json!({"Labels": labels});
+        let mount =
+            json!({"Type": "volume", "Source": source, "Target": "/d", "VolumeOptions": options});
+        json!({"Name": "db", "TaskTemplate": {"ContainerSpec": {"Image": "db", "Mounts": [mount]}}})
+    };
+    let both = json!({"swarm.backup.target": "s3", "swarm.standby.every": "1m"});
+    let stored = with_labels("data", both.clone());
+
+    for (source, requested, expected) in [
+        ("data", json!({}), both.clone()),
+        ("data{{.Task.SlotSuffix}}", json!({}), both),
+        (
+            "data",
+            json!({"swarm.backup": "off"}),
+            json!({"swarm.backup": "off", "swarm.standby.every": "1m"}),
+        ),
+        (
+            "data",
+            json!({"swarm.standby.failover": "auto"}),
+            json!({"swarm.backup.target": "s3", "swarm.standby.failover": "auto"}),
+        ),
+    ] {
+        let updated = update(&stored, &with_labels(source, requested));
+        let mount = &updated["TaskTemplate"]["ContainerSpec"]["Mounts"][0];
+        assert_eq!(mount["VolumeOptions"]["Labels"], expected, "{source}");
+    }
+}
+
 /// Returns the location of each extension field, an example value and the zero value.
 fn extension_fields() -> Vec<(&'static str, Value, Value)> {
     let schedule = json!({"Cron": "0 1 * * *", "Concurrency": "replace", "History": 3});

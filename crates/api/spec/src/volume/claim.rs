@@ -82,11 +82,23 @@ pub fn volume_name(service: &Service, mount: &Mount, slot: u64) -> Option<String
     }
 
     // The name is independent of the unknown values if two different guesses give the same result.
-    let first = expand(service, mount, slot, "a")?;
-    let second = expand(service, mount, slot, "b")?;
+    let first = expand(service, mount, slot, "a", "a")?;
+    let second = expand(service, mount, slot, "b", "b")?;
 
     // Admission checks only a sample task, and another slot can produce another name.
     (first == second && swarm_api::name::validate_volume(&first).is_ok()).then_some(first)
+}
+
+/// Returns the source of a mount of any type for a slot, with `NODE` for the values of the node.
+/// Returns `None` if each task has another source, or if the template is invalid.
+pub fn source_pattern(service: &Service, mount: &Mount, slot: u64) -> Option<String> {
+    if !is_template(mount) {
+        return Some(mount.source.clone());
+    }
+
+    let first = expand(service, mount, slot, "a", "NODE")?;
+    let second = expand(service, mount, slot, "b", "NODE")?;
+    (first == second).then_some(first)
 }
 
 /// Returns a mount through which the service can use the volume `name`, in any slot and on any
@@ -111,7 +123,8 @@ fn can_expand_to(service: &Service, mount: &Mount, name: &str) -> bool {
     }
 
     candidate_slots(name).any(|slot| {
-        expand(service, mount, slot, WILDCARD).is_some_and(|pattern| matches(&pattern, name))
+        expand(service, mount, slot, WILDCARD, WILDCARD)
+            .is_some_and(|pattern| matches(&pattern, name))
     })
 }
 
@@ -136,27 +149,37 @@ fn matches(pattern: &str, name: &str) -> bool {
     }
 }
 
-/// Expands the mount's source, with `unknown` for the values that the spec and the slot do not
-/// determine.
-fn expand(service: &Service, mount: &Mount, slot: u64, unknown: &str) -> Option<String> {
+/// Expands the mount's source, with `task` for the task's ID and `node` for the values of its node.
+fn expand(service: &Service, mount: &Mount, slot: u64, task: &str, node: &str) -> Option<String> {
     let annotations = service.spec.as_ref()?.annotations.as_ref()?;
-    let task_slot = if service.is_global() { unknown.to_owned() } else { slot.to_string() };
+    let task_slot = if service.is_global() { node.to_owned() } else { slot.to_string() };
     let context = Context {
         service_id: service.id.clone(),
         service_name: annotations.name.clone(),
         service_labels: annotations.labels.clone(),
-        task_id: unknown.to_owned(),
-        task_name: format!("{}.{task_slot}.{unknown}", annotations.name),
+        task_id: task.to_owned(),
+        task_name: format!("{}.{task_slot}.{task}", annotations.name),
         task_slot,
-        node_id: unknown.to_owned(),
-        node_hostname: unknown.to_owned(),
-        os: unknown.to_owned(),
-        architecture: unknown.to_owned(),
+        node_id: node.to_owned(),
+        node_hostname: node.to_owned(),
+        os: node.to_owned(),
+        architecture: node.to_owned(),
     };
     Expander::new(&context).expand_name(&mount.source).ok()
 }
 
-fn is_template(mount: &Mount) -> bool {
+/// Returns the text before the first template action (`{{...}}`) in `name`, and whether `name`
+/// contains an action.
+pub fn literal_prefix(name: &str) -> (&str, bool) {
+    // `{{-` also trims the white space before it.
+    match name.split_once("{{") {
+        Some((literal, _)) => (literal.trim_end(), true),
+        None => (name, false),
+    }
+}
+
+/// Returns whether the source of the mount is a template.
+pub fn is_template(mount: &Mount) -> bool {
     mount.source.contains("{{")
 }
 

@@ -1,6 +1,6 @@
-//! Volume labels that configure the behavior on node loss and backups. Labels, unlike additional
-//! spec fields, are preserved when a Docker client updates the service. Compose's `x-on-node-loss`
-//! and `x-backup` are converted to them.
+//! Volume labels that configure the behavior on node loss and backups. Docker clients can set
+//! labels, unlike additional spec fields. Compose's `x-on-node-loss` and `x-backup` are converted to
+//! them.
 
 use std::collections::BTreeMap;
 
@@ -10,6 +10,10 @@ use swarm_api::BackupRetention;
 pub const NODE_LOSS_LABEL: &str = "swarm.on-node-loss";
 /// Prefix of the backup labels.
 pub const BACKUP_PREFIX: &str = "swarm.backup.";
+/// Label whose only value, [`OFF`], states that an update ends the backups on purpose.
+pub const BACKUP_SWITCH_LABEL: &str = "swarm.backup";
+/// Value of the labels that end a policy.
+pub const OFF: &str = "off";
 /// Name of the backup target. Required if any backup label is set.
 pub const TARGET_LABEL: &str = "swarm.backup.target";
 /// Cron expression for backups.
@@ -87,6 +91,23 @@ pub enum PolicyError {
     CommandTooLong,
     #[error("invalid label {HEALTHCHECK_LABEL}={0}: expected true or false")]
     Healthcheck(String),
+    #[error("invalid label {0}: expected {0}={OFF}, without any labels {0}.*")]
+    Switch(&'static str),
+}
+
+/// Returns whether `key` is the label `switch`, or a setting of the policy that `switch` ends.
+pub fn belongs_to(key: &str, switch: &str) -> bool {
+    key.strip_prefix(switch).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+}
+
+/// Validates the label `switch`, which ends a policy.
+pub fn check_switch(
+    labels: &BTreeMap<String, String>,
+    switch: &'static str,
+) -> Result<(), PolicyError> {
+    let Some(value) = labels.get(switch) else { return Ok(()) };
+    let is_alone = labels.keys().filter(|key| belongs_to(key, switch)).count() == 1;
+    if value == OFF && is_alone { Ok(()) } else { Err(PolicyError::Switch(switch)) }
 }
 
 /// Returns the behavior on node loss.

@@ -7,6 +7,8 @@ use swarm_api::duration;
 
 /// Prefix of the standby labels. Any of them enables the standby copy.
 pub const PREFIX: &str = "swarm.standby.";
+/// Label whose only value, `off`, states that an update removes the standby copy on purpose.
+pub const SWITCH_LABEL: &str = "swarm.standby";
 /// Time from the end of a refresh to the start of the next.
 pub const EVERY_LABEL: &str = "swarm.standby.every";
 /// `manual` (the default) or `auto`.

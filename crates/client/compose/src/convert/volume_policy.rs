@@ -39,6 +39,9 @@ impl<'a> Converter<'a> {
         for (entry, view) in volumes.unwrap_or_default() {
             let node_loss = self.node_loss(&view);
             let mut writer_labels = self.report.field_or_default(&view, BACKUP_KEY, |backup| {
+                if let Some(labels) = parse_off(backup, policy::BACKUP_SWITCH_LABEL) {
+                    return Ok(labels);
+                }
                 check_is_managed(&view, node_loss).map_err(|error| backup.error(error))?;
                 parse_backup(backup)
             });
@@ -66,8 +69,9 @@ impl<'a> Converter<'a> {
         let labels = &mut mount.volume_labels;
 
         // The default must not disable backups or a standby copy, which require a managed volume.
-        let has_own_policy =
-            labels.contains_key(NODE_LOSS_LABEL) || !policy.writer_labels.is_empty();
+        let has_own_policy = labels.contains_key(NODE_LOSS_LABEL)
+            || policy.writer_labels.contains_key(policy::TARGET_LABEL)
+            || standby::is_declared(&policy.writer_labels);
         let node_loss =
             if has_own_policy { policy.node_loss } else { policy.node_loss.or(default_node_loss) };
         if let Some(value) = node_loss {
@@ -118,6 +122,12 @@ fn check_is_managed(volume: &View<'_>, node_loss: Option<&str>) -> Result<(), Un
     Ok(())
 }
 
+/// Returns the label `switch` if the value of a policy is `off`.
+fn parse_off(view: &View<'_>, switch: &str) -> Option<Labels> {
+    let is_off = view.boolean() == Ok(false);
+    is_off.then(|| Labels::from([(switch.to_owned(), policy::OFF.to_owned())]))
+}
+
 fn parse_backup(view: &View<'_>) -> Result<Labels, Diagnostic> {
     view.entries()?;
     let target = match (view.get("target"), view.get("to")) {
@@ -146,6 +156,9 @@ fn parse_backup(view: &View<'_>) -> Result<Labels, Diagnostic> {
 }
 
 fn parse_standby(view: &View<'_>) -> Result<Labels, Diagnostic> {
+    if let Some(labels) = parse_off(view, standby::SWITCH_LABEL) {
+        return Ok(labels);
+    }
     view.entries()?;
 
     // One label is always set, so that an empty map enables the copy.

@@ -26,6 +26,8 @@ fn converts_policies_to_labels_also_after_rendering() {
         (cache, "", "on-node-loss:recreate"),
         (cache, "x-on-node-loss: wait", "on-node-loss:wait"),
         (cache, "x-backup: {to: s3}", "backup.target:s3"),
+        (writer, "x-backup: off, x-standby: off", "backup:off, standby:off"),
+        (cache, "x-backup: off", "backup:off, on-node-loss:recreate"),
         (cache, "x-standby: {}", "standby.failover:manual"),
         (
             writer,

@@ -9,6 +9,7 @@ use swarm_rpc::RemoveNodeRequest;
 use crate::batch;
 use crate::client::{Client, call};
 use crate::commands::service::print_warnings;
+use crate::input::accept::AcceptFlag;
 use crate::provision::login::{Login, LoginFlags};
 use uninstall::Uninstaller;
 
@@ -23,6 +24,8 @@ pub struct RmFlags {
     uninstall: bool,
     #[command(flatten)]
     login: LoginFlags,
+    #[command(flatten)]
+    accept: AcceptFlag,
     /// Node names or IDs, or USER@HOST with --uninstall
     #[arg(value_name = "NODE", required = true)]
     nodes: Vec<String>,
@@ -31,6 +34,7 @@ pub struct RmFlags {
 impl RmFlags {
     /// Removes each node from the swarm.
     pub async fn run(self, client: &Client) -> Result<()> {
+        let client = &self.accept.apply_to(client);
         if self.uninstall {
             let login = Login::new(&self.login).await?;
             let uninstaller = Uninstaller { client, login, force: self.force };

@@ -8,12 +8,12 @@ use swarm_api::constraint::LABEL_PREFIXES;
 use swarm_api::volume::MAINTENANCE_LABEL;
 use swarm_api::{NodeAvailability, NodeRole, NodeSpec};
 
-use super::{drain, resolve_self, update_spec};
+use super::{drain, update_spec};
 use crate::client::Client;
 use crate::commands::cluster::{Availability, Role};
+use crate::input::accept::AcceptFlag;
 use crate::input::labels;
 use crate::output;
-use crate::view::unprotected_data;
 
 #[derive(Args, Debug, Default)]
 pub struct UpdateFlags {
@@ -41,6 +41,8 @@ pub struct UpdateFlags {
     #[arg(long, value_name = "DURATION", default_value = "0s", requires = "wait",
           value_parser = swarm_api::duration::parse)]
     timeout: Duration,
+    #[command(flatten)]
+    accept: AcceptFlag,
     /// Node name or ID
     #[arg(value_name = "NODE")]
     node: String,
@@ -49,6 +51,7 @@ pub struct UpdateFlags {
 impl UpdateFlags {
     /// Updates the node and, with `--wait`, waits for it to drain.
     pub async fn run(self, client: &Client) -> Result<()> {
+        let client = &self.accept.apply_to(client);
         let no_changes = self.role.is_none()
             && self.availability.is_none()
             && self.label_add.is_empty()
@@ -64,11 +67,6 @@ impl UpdateFlags {
         }
         if self.wait && self.availability != Some(Availability::Drain) {
             bail!("--wait requires --availability drain");
-        }
-
-        if self.availability == Some(Availability::Drain) {
-            let node = resolve_self(client, &self.node).await?;
-            unprotected_data::warn_for_drain(client, node).await?;
         }
 
         update_spec(client, &self.node, |spec| self.apply_to(spec)).await?;

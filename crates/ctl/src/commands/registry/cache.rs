@@ -14,6 +14,7 @@ use super::service_flags::ServiceFlags;
 use crate::client::{Client, call};
 use crate::commands::service;
 use crate::error::is_not_found;
+use crate::input::accept::AcceptFlag;
 use crate::output;
 use crate::output::listing::{Column, ListFlags, Listing};
 use crate::output::record::Record;
@@ -77,10 +78,14 @@ pub struct CreateFlags {
     port: Option<u16>,
     #[command(flatten)]
     service: ServiceFlags,
+    #[command(flatten)]
+    accept: AcceptFlag,
 }
 
 impl CreateFlags {
     async fn run(self, client: &Client) -> Result<()> {
+        let client = &self.accept.apply_to(client);
+
         let upstream = parse_host(&self.registry)?;
         let url = match self.url {
             Some(url) => url,

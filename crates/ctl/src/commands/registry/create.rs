@@ -12,6 +12,7 @@ use super::build_image::{IMAGE, build_image};
 use super::service_flags::ServiceFlags;
 use crate::client::{Client, call, into_local_response};
 use crate::commands::service::image::resolve_local;
+use crate::input::accept::AcceptFlag;
 use crate::output;
 use crate::registry_auth::cluster::{REGISTRY_SERVICE, cluster_registry};
 
@@ -33,11 +34,15 @@ pub struct CreateFlags {
     host: Vec<String>,
     #[command(flatten)]
     service: ServiceFlags,
+    #[command(flatten)]
+    accept: AcceptFlag,
 }
 
 impl CreateFlags {
     /// Creates the registry, waits until it responds, and prints its address.
     pub async fn run(self, client: &Client) -> Result<()> {
+        let client = &self.accept.apply_to(client);
+
         // Fail before the image is built.
         ensure!(
             self.replicas <= 1 || self.service.volume.is_some(),

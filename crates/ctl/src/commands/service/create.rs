@@ -14,9 +14,10 @@ use super::flags::route::parse_routes;
 use super::flags::{SharedFlags, lists};
 use super::{image, is_cron_job, print_warnings};
 use crate::client::{Client, call};
+use crate::input::accept::AcceptFlag;
 use crate::input::labels;
 use crate::view::dry_run::{self, Change};
-use crate::view::{progress, unprotected_data};
+use crate::view::progress;
 use crate::{output, registry_auth};
 
 #[derive(ValueEnum, Clone, Copy, Debug, Default, PartialEq)]
@@ -102,6 +103,8 @@ pub struct CreateFlags {
     /// Ulimit options
     #[arg(long, value_name = "NAME=SOFT[:HARD]")]
     ulimit: Vec<String>,
+    #[command(flatten)]
+    accept: AcceptFlag,
     #[command(flatten)]
     shared: SharedFlags,
     /// Image to run, optionally followed by a command that overrides its default
@@ -216,6 +219,7 @@ impl CreateFlags {
 
     /// Creates the service, prints its ID and waits for it to converge.
     pub async fn run(mut self, client: &Client) -> Result<()> {
+        let client = &self.accept.apply_to(client);
         if !self.shared.no_resolve_image {
             image::pin_mounts(client, &mut self.mount).await?;
         }
@@ -254,9 +258,7 @@ impl CreateFlags {
             return Ok(());
         }
         let options = self.shared.wait_options();
-        progress::wait(client, vec![WaitTarget::converge(&service.id, &name)], options).await?;
-        unprotected_data::warn_for_deployment(client, vec![service.id]).await;
-        Ok(())
+        progress::wait(client, vec![WaitTarget::converge(&service.id, &name)], options).await
     }
 }
 

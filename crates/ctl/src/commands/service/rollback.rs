@@ -7,6 +7,7 @@ use swarm_client::rollout::WaitTarget;
 
 use super::{find, is_cron_job, print_warnings};
 use crate::client::Client;
+use crate::input::accept::AcceptFlag;
 use crate::output;
 use crate::view::dry_run::{self, Change};
 use crate::view::progress::{self, TimeoutFlag, WaitOptions};
@@ -29,6 +30,8 @@ pub struct RollbackFlags {
     quiet: bool,
     #[command(flatten)]
     timeout: TimeoutFlag,
+    #[command(flatten)]
+    accept: AcceptFlag,
     /// Service name or ID
     #[arg(value_name = "SERVICE")]
     service: String,
@@ -37,6 +40,7 @@ pub struct RollbackFlags {
 impl RollbackFlags {
     /// Rolls back the service and waits for it to converge.
     pub async fn run(self, client: &Client) -> Result<()> {
+        let client = &self.accept.apply_to(client);
         let options = self.timeout.to_wait_options(self.quiet);
         let to_version = self.to.unwrap_or(0);
         let detached = self.detach.unwrap_or(false);

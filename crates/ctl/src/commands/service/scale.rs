@@ -8,6 +8,7 @@ use swarm_client::rollout::WaitTarget;
 use super::{find, is_cron_job, print_warnings};
 use crate::client::Client;
 use crate::error::join_errors;
+use crate::input::accept::AcceptFlag;
 use crate::output;
 use crate::view::dry_run::{self, Change};
 use crate::view::progress::{self, TimeoutFlag};
@@ -23,6 +24,8 @@ pub struct ScaleFlags {
     detach: Option<bool>,
     #[command(flatten)]
     timeout: TimeoutFlag,
+    #[command(flatten)]
+    accept: AcceptFlag,
     /// Services and their desired replica counts
     #[arg(value_name = "SERVICE=N", required = true, value_parser = parse_scale_arg)]
     services: Vec<(String, u64)>,
@@ -41,6 +44,7 @@ fn parse_scale_arg(text: &str) -> Result<(String, u64)> {
 impl ScaleFlags {
     /// Scales the services and waits for them to converge.
     pub async fn run(self, client: &Client) -> Result<()> {
+        let client = &self.accept.apply_to(client);
         if self.dry_run {
             let mut changes = Vec::new();
             for (reference, replicas) in &self.services {

@@ -16,6 +16,7 @@ use super::flags::{SharedFlags, container_mut, lists, task_mut};
 use super::image::{self, PinnedImage, image_mut};
 use super::{find, is_cron_job, print_warnings, rollback};
 use crate::client::{Client, call};
+use crate::input::accept::AcceptFlag;
 use crate::view::dry_run::{self, Change};
 use crate::view::progress;
 use crate::{output, registry_auth};
@@ -43,6 +44,8 @@ pub struct UpdateFlags {
     advanced: AdvancedListFlags,
     #[command(flatten)]
     shared: SharedFlags,
+    #[command(flatten)]
+    accept: AcceptFlag,
     /// Service name or ID
     #[arg(value_name = "SERVICE")]
     service: String,
@@ -317,6 +320,7 @@ impl UpdateFlags {
 
     /// Updates the service and waits for it to converge.
     pub async fn run(mut self, client: &Client) -> Result<()> {
+        let client = &self.accept.apply_to(client);
         if self.rollback {
             return self.roll_back(client).await;
         }

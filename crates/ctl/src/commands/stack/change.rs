@@ -11,8 +11,8 @@ use super::diff::format_changes;
 use crate::client::Client;
 use crate::commands::service::print_warnings;
 use crate::output;
+use crate::view::dry_run;
 use crate::view::progress::{self, TimeoutFlag};
-use crate::view::{dry_run, unprotected_data};
 
 // Options shared by `stack deploy` and `stack rollback`.
 #[derive(Args, Debug)]
@@ -52,12 +52,7 @@ impl ChangeFlags {
             target.deployed_stack.clone_from(&deployed_stack);
         }
         let options = self.timeout.to_wait_options(self.quiet).confirm_by_name();
-        progress::wait(client, targets, options).await?;
-
-        let changed = result.services.iter().filter(|service| service.action.is_some());
-        let service_ids = changed.map(|service| service.id.clone()).collect();
-        unprotected_data::warn_for_deployment(client, service_ids).await;
-        Ok(())
+        progress::wait(client, targets, options).await
     }
 }
 

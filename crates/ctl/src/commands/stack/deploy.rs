@@ -23,6 +23,7 @@ use crate::client::Client;
 use crate::commands::service::image::warn_unpinned;
 use crate::commands::service::print_warnings;
 use crate::frontend::Terminal;
+use crate::input::accept::AcceptFlag;
 use crate::output::json_progress::ProgressOutput;
 use crate::registry_auth;
 
@@ -68,6 +69,8 @@ pub struct DeployFlags {
     isolated: bool,
     #[command(flatten)]
     change: ChangeFlags,
+    #[command(flatten)]
+    accept: AcceptFlag,
     /// Treat warnings about the Compose file (not about the cluster) as errors
     #[arg(long)]
     strict: bool,
@@ -85,6 +88,7 @@ pub struct DeployFlags {
 impl DeployFlags {
     /// Deploys the stack.
     pub async fn run(self, client: &Client) -> Result<()> {
+        let client = &self.accept.apply_to(client);
         if let (Some(first), Some(second)) = (&self.stack, &self.second) {
             bail!(
                 "expected exactly one stack name; specify Compose files with -c: -c {first} \

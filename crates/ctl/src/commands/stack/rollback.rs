@@ -8,6 +8,7 @@ use swarm_rpc::RollbackStackRequest;
 use super::change::ChangeFlags;
 use super::revision_parser;
 use crate::client::Client;
+use crate::input::accept::AcceptFlag;
 
 #[derive(Args, Debug)]
 pub struct RollbackFlags {
@@ -16,6 +17,8 @@ pub struct RollbackFlags {
     to: Option<u64>,
     #[command(flatten)]
     change: ChangeFlags,
+    #[command(flatten)]
+    accept: AcceptFlag,
     /// Stack name
     #[arg(value_name = "STACK")]
     stack: String,
@@ -24,6 +27,7 @@ pub struct RollbackFlags {
 impl RollbackFlags {
     /// Restores the revision and waits for the services to converge.
     pub async fn run(self, client: &Client) -> Result<()> {
+        let client = &self.accept.apply_to(client);
         let request = RollbackStackRequest {
             stack: self.stack,
             revision: self.to.unwrap_or(0),

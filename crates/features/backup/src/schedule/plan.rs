@@ -13,11 +13,11 @@ use swarm_api::object::Stored;
 use swarm_api::time::UnixTime;
 use swarm_api::{BackupStatus, Schedule, Service, Volume, VolumeCondition, VolumePhase};
 use swarm_control::volume::operation;
-use swarm_control::volume::users::VolumeUsers;
 use swarm_controller::clock::Clock;
 use swarm_identity::backup_target;
 use swarm_orchestrator::budget::CommitBudget;
 use swarm_orchestrator::cron::CronSchedule;
+use swarm_orchestrator::volume::users::VolumeUsers;
 use swarm_raft_store::View;
 use swarm_spec::volume::policy::BackupPolicy;
 

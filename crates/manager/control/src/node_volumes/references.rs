@@ -4,11 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_api::object::Stored;
 use swarm_api::{Node, Service, name};
+use swarm_orchestrator::volume::users::VolumeUsers;
 use swarm_raft_store::View;
 use swarm_reference::{ImageRef, is_image_id};
 use swarm_rpc::{FindReferencesRequest, FindReferencesResponse};
-
-use crate::volume::users::VolumeUsers;
 
 /// Returns a referring service for each listed volume and image that has one.
 pub(super) fn find(view: &View, request: FindReferencesRequest) -> FindReferencesResponse {

@@ -12,6 +12,7 @@ use swarm_api::mount::Type;
 use swarm_api::object::Stored;
 use swarm_api::*;
 use swarm_raft_store::{Transaction, View};
+use swarm_spec::volume::claim::literal_prefix;
 
 /// Returns the object's stack name, or an empty string if it has none.
 pub fn stack_name<T: Stored>(object: &T) -> &str {
@@ -226,16 +227,6 @@ fn added_to_stack<T: Stored>(tx: &Transaction) -> impl Iterator<Item = (&str, &s
         }
         Some((after.id().as_str(), stack_name(after)))
     })
-}
-
-/// Returns the text before the first template action (`{{...}}`) in `name`, and whether `name`
-/// contains an action.
-pub fn literal_prefix(name: &str) -> (&str, bool) {
-    // `{{-` also trims the white space before it.
-    match name.split_once("{{") {
-        Some((literal, _)) => (literal.trim_end(), true),
-        None => (name, false),
-    }
 }
 
 /// Returns whether a name, which may be a template, can start with the prefix of `stack`.

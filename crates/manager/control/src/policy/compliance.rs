@@ -11,9 +11,10 @@ use swarm_api::*;
 use swarm_raft_store::View;
 use swarm_spec::permission::{self, Need};
 use swarm_spec::route::AuthResolver;
+use swarm_spec::volume::claim::literal_prefix;
 
 use super::volumes::VolumeOwnership;
-use crate::operator::ownership::{literal_prefix, named_volumes, stack_name};
+use crate::operator::ownership::{named_volumes, stack_name};
 use crate::operator::usage::may_roll_back;
 
 /// Maximum number of missing permissions that are collected. More would not fit in a policy.

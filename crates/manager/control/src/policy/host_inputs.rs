@@ -14,10 +14,10 @@ use swarm_orchestrator::DYNAMIC_PORTS;
 use swarm_raft_store::View;
 use swarm_reference::ImageRef;
 use swarm_spec::permission;
-use swarm_spec::volume::claim;
+use swarm_spec::volume::claim::{self, literal_prefix};
 
 use super::compliance::after_rollback;
-use crate::operator::ownership::{literal_prefix, named_volumes, stack_name};
+use crate::operator::ownership::{named_volumes, stack_name};
 
 /// The stacks that operators can write, or could write in the past.
 pub(super) struct HostInputs<'a> {

@@ -11,10 +11,9 @@ use std::ops::Bound::{Included, Unbounded};
 use swarm_api::object::Stored;
 use swarm_api::*;
 use swarm_raft_store::View;
+use swarm_spec::volume::claim::literal_prefix;
 
-use crate::operator::ownership::{
-    Stacks, literal_prefix, may_have_prefix, named_volumes, stack_name,
-};
+use crate::operator::ownership::{Stacks, may_have_prefix, named_volumes, stack_name};
 
 /// The volume names with the prefix of a stack that nevertheless do not belong to it.
 pub struct VolumeOwnership<'a> {

@@ -13,8 +13,9 @@ use swarm_orchestrator::meets_constraints;
 use swarm_raft_store::View;
 use swarm_spec::runnable;
 
-use super::{canary, volume_warnings};
+use super::{canary, mount_warnings};
 use crate::context::ControlContext;
+use crate::volume::describe;
 
 const UNMET_CONSTRAINT: Code = Code("unmet-constraint");
 const UNRUNNABLE: Code = Code("unrunnable");
@@ -28,7 +29,6 @@ const INEFFECTIVE_SPREAD: Code = Code("ineffective-spread");
 const UNREACHABLE_RESTART_LIMIT: Code = Code("unreachable-restart-limit");
 const IGNORED_NETWORK_OPTION: Code = Code("ignored-network-option");
 const NO_TARGET_PORT: Code = Code("no-target-port");
-const VOLUME: Code = Code("volume");
 
 /// Returns the warnings about `services`, which were written between `before` and `after`.
 pub fn for_change<'a>(
@@ -37,37 +37,19 @@ pub fn for_change<'a>(
     after: &View,
     services: impl IntoIterator<Item = &'a Service>,
 ) -> Vec<Warning> {
-    let mut warnings = volume_notes(volume_warnings::for_new_sharing(before, after));
+    let mut warnings = describe::warnings(before, after, context.clock.now());
     for service in services {
         let mut own = obstacles(after, service);
         own.extend(new_conditions(context, before, after, service));
         own.extend(with_code(UPDATE_DOWNTIME, update_downtime(before, service)));
         own.extend(with_code(SKIPPED_CANARY, canary::warning(before, service)));
         warnings.extend(own.into_iter().map(|warning| warning.of_service(service.name())));
-
-        warnings.extend(new_volume_notes(context, before, service));
     }
     warnings
 }
 
 fn with_code(code: Code, texts: impl IntoIterator<Item = String>) -> impl Iterator<Item = Warning> {
     texts.into_iter().map(move |text| Warning::new(code, text))
-}
-
-fn volume_notes(texts: Vec<String>) -> Vec<Warning> {
-    with_code(VOLUME, texts).collect()
-}
-
-fn new_volume_notes(context: &ControlContext, before: &View, service: &Service) -> Vec<Warning> {
-    let mut notes = volume_warnings::for_change(context, before, service);
-
-    // Writing the old service again would change nothing, so its notes are those about the
-    // conditions that already exist.
-    if let Some(old) = before.get::<Service>(service.id()) {
-        let known = volume_warnings::for_change(context, before, old);
-        notes.retain(|note| !known.contains(note));
-    }
-    volume_notes(notes)
 }
 
 /// Returns the warnings that every change of the service repeats.
@@ -134,6 +116,7 @@ fn conditions(context: &ControlContext, view: &View, service: &Service) -> Vec<W
     }
 
     warnings.extend(super::network_policy::warnings(view, service));
+    warnings.extend(mount_warnings::conditions(view, service));
 
     for check in context.write_checks.iter() {
         warnings.extend(check.service_warnings(view, service));

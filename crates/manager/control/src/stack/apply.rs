@@ -109,7 +109,7 @@ pub async fn roll_back(
 
     let changes = VariableChanges::default();
     let result = commit(
-        context,
+        &context.for_rollback(),
         &request.stack,
         &request.expected_state,
         follow_effect,

@@ -267,88 +267,37 @@ async fn move_requires_the_platform_and_the_resources_of_the_services() {
     move_to(&context, "data", "b").await.unwrap();
 }
 
-#[tokio::test]
-async fn warns_about_changes_that_separate_tasks_from_their_data() {
+/// Creates a service, and returns the warnings.
+async fn creation_warnings(replicas: u64, mount: &str) -> Vec<String> {
     let context = cluster().await;
     add_volume(&context, "data").await;
-    let copy = LocalVolume { name: "plain".into(), ..LocalVolume::default() };
-    edit::<Node>(&context, "a", |node| node.volumes = vec![copy.clone()]).await;
-    let scheduled =
-        "src=data,volume-label=swarm.backup.target=s3,volume-label=swarm.backup.schedule=0 3 * * *";
-    let spec = Some(with_mounts("db", 1, &[scheduled]));
+
+    let spec = Some(with_mounts("db", replicas, &[mount]));
     let request = CreateServiceRequest { spec, ..Default::default() };
-    let old = service::create(&context, request).await.unwrap().service.unwrap();
-    for (replicas, mount, node, expected) in [
-        (1, scheduled, "a", None),
-        (2, scheduled, "a", None),
-        (1, "src=data", "a", Some("removes the backup schedule")),
-        (1, "src=plain", "a", None),
-        (1, "src=data-{{.Task.Slot}}", "a", Some("Its data stays in the volume data")),
-        (1, "src=plain", "b", Some("volume move plain")),
-    ] {
-        let mut spec = with_mounts("db", replicas, &[mount]);
-        let placement = spec.task.as_mut().unwrap().placement.get_or_insert_default();
-        placement.constraints = vec![format!("node.id=={node}")];
-        let new = Service { spec: Some(spec), ..old.clone() };
-        let warnings = service::volume_warnings::for_change(&context, &context.store.view(), &new);
-        assert_eq!(warnings.len(), usize::from(expected.is_some()), "{warnings:?}");
-        assert!(warnings.concat().contains(expected.unwrap_or_default()), "{warnings:?}");
-    }
+    service::create(&context, request).await.unwrap().warnings
 }
 
 #[tokio::test]
 async fn warns_that_scheduled_backups_without_a_dump_stop_the_service() {
-    let context = cluster().await;
-    add_volume(&context, "data").await;
     let manual = "src=data,volume-label=swarm.backup.target=nas";
     let scheduled = format!("{manual},volume-label=swarm.backup.schedule=0 3 * * *");
     let dumped = format!("{scheduled},volume-label=swarm.backup.before=true");
 
     for (mount, is_expected) in [(manual, false), (&scheduled, true), (&dumped, false)] {
-        let new = Service { spec: Some(with_mounts("db", 1, &[mount])), ..Service::default() };
-        let warnings = service::volume_warnings::for_change(&context, &context.store.view(), &new);
-        assert_eq!(warnings.concat().contains("briefly stops service db"), is_expected, "{mount}");
+        let warnings = creation_warnings(1, mount).await.concat();
+        assert_eq!(warnings.contains("briefly stops the service"), is_expected, "{mount}");
     }
 }
 
 #[tokio::test]
-async fn warns_if_tasks_return_to_the_managed_copy() {
-    let context = cluster().await;
-    add_volume(&context, "data").await;
-    let copy = LocalVolume { name: "data".into(), ..LocalVolume::default() };
-    edit::<Node>(&context, "b", |node| node.volumes = vec![copy.clone()]).await;
-    let spec = Some(with_mounts("db", 1, &["src=data,volume-label=swarm.on-node-loss=recreate"]));
-    let request = CreateServiceRequest { spec, ..Default::default() };
-    let old = service::create(&context, request).await.unwrap().service.unwrap();
-
-    let new = Service { spec: Some(with_mounts("db", 1, &["src=data"])), ..old };
-    let warnings = service::volume_warnings::for_change(&context, &context.store.view(), &new);
-    assert!(warnings.concat().contains("possibly newer data"), "{warnings:?}");
-}
-
-#[tokio::test]
-async fn names_data_that_is_shared_or_not_protected() {
-    let context = cluster().await;
-    add_volume(&context, "data").await;
+async fn warns_about_the_placement_of_other_users_of_a_managed_volume() {
     for (replicas, mount, expected) in [
         (2, "src=data,ro", Some("all tasks run on the node")),
         (1, "src=data,volume-label=swarm.on-node-loss=recreate", Some("do not follow")),
-        (2, "src=other", Some("each node has a separate volume other")),
         (2, "src=other,volume-label=swarm.on-node-loss=recreate", None),
         (2, "src=other,volume-label=swarm.sharing=per-node", None),
-        (1, "type=volume", Some("anonymous volume /m0 starts empty")),
-        (1, "type=bind,src=/srv/db", Some("data in its host directories")),
-        (1, "type=bind,src=/srv/db,ro", None),
-        (1, "type=bind,src=/var/run/docker.sock", None),
-        (
-            1,
-            "src=dir,volume-opt=type=none,volume-opt=o=bind,volume-opt=device=/srv",
-            Some("data in its host directories"),
-        ),
     ] {
-        let spec = Some(with_mounts("db", replicas, &[mount]));
-        let new = Service { spec, ..Service::default() };
-        let warnings = service::volume_warnings::for_change(&context, &context.store.view(), &new);
+        let warnings = creation_warnings(replicas, mount).await;
         assert_eq!(warnings.len(), usize::from(expected.is_some()), "{mount}: {warnings:?}");
         assert!(warnings.concat().contains(expected.unwrap_or_default()), "{warnings:?}");
     }
@@ -381,14 +330,15 @@ async fn doctor_names_unprotected_data() {
     let context = cluster().await;
     create_service(&context, with_mounts("db", 1, &["src=data"])).await.unwrap();
     let mounts = ["src=uploads", "type=bind,src=/srv/web", "type=bind,src=/srv/static,ro"];
+    let context = super::data_safety::accepting(&context, "diverging:uploads");
     create_service(&context, with_mounts("web", 2, &mounts)).await.unwrap();
     super::placement::converge(&context).await;
 
     let view = context.store.view();
-    let problems = volume::unprotected::UnprotectedData.problems(&view, UnixTime::EPOCH);
+    let problems = volume::local_data::UnprotectedData.problems(&view, UnixTime::EPOCH);
     let [problem] = &problems[..] else { panic!("{problems:?}") };
     assert_eq!(problem.subject(), "service web");
-    assert!(problem.cause.ends_with(": bind mount /srv/web, volume uploads"), "{problem:?}");
+    assert!(problem.cause.ends_with(": volume uploads, host directory /srv/web"), "{problem:?}");
 }
 
 #[tokio::test]

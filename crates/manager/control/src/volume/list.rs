@@ -4,10 +4,10 @@ use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::time::UnixTime;
 use swarm_orchestrator::volume::unavailable_reason;
+use swarm_orchestrator::volume::users::VolumeUsers;
 use swarm_raft_store::View;
 use swarm_rpc::prelude::*;
 
-use super::users::VolumeUsers;
 use super::{health, lookup, standby};
 use crate::context::ControlContext;
 use crate::page::Page;

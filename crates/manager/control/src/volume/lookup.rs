@@ -10,10 +10,10 @@ use swarm_api::id::Id;
 use swarm_api::object::Stored;
 use swarm_api::{Annotations, LocalVolume, Node, Service, Volume, name};
 use swarm_orchestrator::meets_constraints;
+use swarm_orchestrator::volume::users::{VolumeUsers, unbound_reason};
 use swarm_raft_store::View;
 use swarm_spec::volume::claim;
 
-use super::users::{VolumeUsers, unbound_reason};
 use crate::context::ControlContext;
 use crate::operator;
 

@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_orchestrator::should_have_task;
+use swarm_orchestrator::volume::users::{VolumeUsers, slot_claims, unbound_reason};
 use swarm_raft_store::{Transaction, View};
 use swarm_rpc::prelude::*;
 use swarm_scheduler::{NodeResources, matches_placement};
 
-use super::users::{VolumeUsers, slot_claims, unbound_reason};
 use super::{lookup, operation};
 use crate::context::ControlContext;
 use crate::in_use::bound_tasks;

@@ -12,13 +12,13 @@ use swarm_api::{
     VolumeOperationKind, VolumePhase,
 };
 use swarm_orchestrator::volume::returned_node::reverted_owner;
+use swarm_orchestrator::volume::users::VolumeUsers;
 use swarm_orchestrator::volume::{advice_to_wait, failover, rejoin_remedy, unavailable_reason};
 use swarm_problem::node::NODE_DOWN;
 use swarm_problem::{Check, Kind, Object, Report, Severity};
 use swarm_raft_store::View;
 
 use super::copies;
-use super::users::VolumeUsers;
 use crate::in_use::bound_tasks;
 
 /// Time for which a failed automatic move is reported. If the move is still needed, it is retried

@@ -20,7 +20,7 @@ crate::control_service! {
     failover_volume(FailoverVolumeRequest) -> VolumeOperationResponse = volume::standby::fail_over,
         audit |request, view| describe_volume(view, &request.volume);
     list_unprotected_data(ListUnprotectedDataRequest) -> ListUnprotectedDataResponse =
-        volume::unprotected::list;
+        volume::local_data::list_for_drain;
     move_volume(MoveVolumeRequest) -> VolumeOperationResponse = volume::movement::start,
         audit |request, view| describe_volume(view, &request.volume);
     cancel_volume_operation(CancelVolumeOperationRequest) -> VolumeOperationResponse =

@@ -23,7 +23,7 @@ use crate::volume::binding::{bind, ensure_volume, managed_claims};
 use crate::volume::site::{
     Site, describe, fence_reason, find_site, pending_restart_node, resume_node,
 };
-use crate::volume::{recovery, unmanaged};
+use crate::volume::{locate, recovery};
 
 /// Leaves the choice of the node to the scheduler.
 const ANY_NODE: Option<&Id<Node>> = None;
@@ -132,8 +132,7 @@ impl StatefulScheduler<'_> {
         // so that the task follows its data instead of starting empty on another node.
         for claim in &claims {
             if pass.volume_by_name(&claim.name).is_none()
-                && let Some(node) =
-                    unmanaged::data_node(pass, service, spec, task.slot, &claim.name)
+                && let Some(node) = locate::data_node(pass, service, spec, task.slot, &claim.name)
             {
                 let node_id = node.id().to_owned();
                 ensure_volume(pass, claim, &node_id);

@@ -2,7 +2,7 @@
 
 use swarm_api::constraint::Constraint;
 use swarm_api::{EndpointSpec, Node, Placement, PortConfig, Service, ServiceSpec, Task, TaskSpec};
-use swarm_spec::volume::policy::BACKUP_PREFIX;
+use swarm_spec::volume::policy::{self, BACKUP_SWITCH_LABEL};
 use swarm_spec::volume::standby;
 
 use super::ingress_network;
@@ -79,9 +79,10 @@ fn is_equivalent_spec(pass: &Pass<'_>, old: &TaskSpec, current: &TaskSpec, task:
 fn without_volume_policies(spec: &TaskSpec) -> TaskSpec {
     let mut spec = spec.clone();
     for mount in spec.container.iter_mut().flat_map(|container| &mut container.mounts) {
-        mount
-            .volume_labels
-            .retain(|key, _| !key.starts_with(BACKUP_PREFIX) && !key.starts_with(standby::PREFIX));
+        mount.volume_labels.retain(|key, _| {
+            !policy::belongs_to(key, BACKUP_SWITCH_LABEL)
+                && !policy::belongs_to(key, standby::SWITCH_LABEL)
+        });
     }
     spec
 }

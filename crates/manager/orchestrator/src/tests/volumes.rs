@@ -10,6 +10,7 @@ use super::*;
 
 mod adoption;
 mod disruption;
+mod effects;
 mod model;
 mod moves;
 mod operations;

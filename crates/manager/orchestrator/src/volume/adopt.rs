@@ -10,7 +10,7 @@ use swarm_api::{Node, Service, Task, Volume, VolumeCondition};
 use swarm_spec::volume::claim::{self, Claim};
 
 use super::binding::{bind, ensure_volume, managed_claims};
-use super::unmanaged::data_node;
+use super::locate::data_node;
 use super::{hostname, replace};
 use crate::pass::Pass;
 use crate::slot::bound_copy::{is_live, next_node};

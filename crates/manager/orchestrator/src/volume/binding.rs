@@ -6,7 +6,8 @@ use swarm_api::{Annotations, Node, Service, Task, TaskSpec, Volume, VolumeBindin
 use swarm_scheduler::matches_placement;
 use swarm_spec::volume::claim::{self, Claim};
 
-use super::{set_owner, unmanaged};
+use super::locate::{self, State};
+use super::set_owner;
 use crate::pass::Pass;
 use crate::slot::bound_copy::replacing_operation;
 
@@ -16,15 +17,15 @@ const MAX_BOUND_SERVICES: usize = 64;
 /// Returns the claims to which a task with `spec` must be bound. Each is stateful or names an
 /// existing volume.
 pub(crate) fn managed_claims<'s>(
-    pass: &Pass<'_>,
+    state: &impl State,
     service: &Service,
     spec: &'s TaskSpec,
     slot: u64,
 ) -> Vec<Claim<'s>> {
     let mut claims = claim::claims(service, spec, slot);
-    claims.retain(|claim| match pass.volume_by_name(&claim.name) {
-        Some(volume) => !uses_separate_copy(pass, service, spec, volume),
-        None => claim.is_stateful() && unmanaged::can_manage(pass, spec, &claim.name),
+    claims.retain(|claim| match state.volume_by_name(&claim.name) {
+        Some(volume) => !uses_separate_copy(state, service, spec, volume),
+        None => claim.is_stateful() && locate::can_manage(state, spec, &claim.name),
     });
 
     // A volume can be mounted more than once. Sort a writable mount first, so that it is kept.
@@ -36,13 +37,14 @@ pub(crate) fn managed_claims<'s>(
 /// Returns whether the service uses an unmanaged volume of the same name, because it has never used
 /// `volume` and is restricted to other nodes.
 fn uses_separate_copy(
-    pass: &Pass<'_>,
+    state: &impl State,
     service: &Service,
     spec: &TaskSpec,
     volume: &Volume,
 ) -> bool {
     let is_bound = volume.bound_services.iter().any(|name| name == service.name());
-    if is_bound || pass.owner_of(volume).is_some_and(|owner| matches_placement(owner, spec)) {
+    if is_bound || state.view().owner_of(volume).is_some_and(|owner| matches_placement(owner, spec))
+    {
         return false;
     }
 
@@ -50,9 +52,10 @@ fn uses_separate_copy(
     // example, two services that are pinned to different nodes and both mount `data` could never
     // run if they had to share it.
     let others: Vec<&TaskSpec> =
-        sharing_services(pass, volume).filter_map(Service::task_spec).collect();
-    let possible_owners: Vec<&Node> = pass
-        .all_nodes()
+        sharing_services(state, volume).filter_map(Service::task_spec).collect();
+    let possible_owners: Vec<&Node> = state
+        .view()
+        .all::<Node>()
         .filter(|node| others.iter().all(|other| matches_placement(node, other)))
         .collect();
     let is_disjoint = !others.is_empty()
@@ -65,16 +68,17 @@ fn uses_separate_copy(
     // A service that has already written to its own copy keeps it, even if the conflicting services
     // or their nodes have been removed since.
     let is_pinned = spec.placement.as_ref().is_some_and(|p| !p.constraints.is_empty());
-    is_pinned && unmanaged::has_unmanaged_data(pass, service, spec, volume.name())
+    is_pinned && locate::has_unmanaged_data(state, service, spec, volume.name())
 }
 
 /// Returns the services that have been bound to the volume and still mount it.
 pub(crate) fn sharing_services<'d>(
-    pass: &'d Pass<'_>,
+    state: &'d impl State,
     volume: &'d Volume,
 ) -> impl Iterator<Item = &'d Service> {
-    let stored = volume.bound_services.iter().filter_map(|name| pass.view.by_name::<Service>(name));
-    let services = stored.filter_map(|service| pass.service(service.id()));
+    let stored =
+        volume.bound_services.iter().filter_map(|name| state.view().by_name::<Service>(name));
+    let services = stored.filter_map(|service| state.service(service.id()));
     services.filter(|service| claim::find_mount(service, volume.name()).is_some())
 }
 

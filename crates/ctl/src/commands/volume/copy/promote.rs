@@ -13,6 +13,7 @@ use tokio::time::{sleep, timeout};
 use crate::client::{Client, call};
 use crate::commands::volume::lookup::find_managed;
 use crate::commands::volume::operation::wait_for_services;
+use crate::input::accept::AcceptFlag;
 use crate::{input, output};
 
 /// Time for the node to activate the copy, which includes stopping the tasks that use its name.
@@ -28,6 +29,8 @@ pub struct PromoteFlags {
     #[arg(long, value_name = "NODE", conflicts_with_all = ["volume", "copy"],
           value_parser = NonEmptyStringValueParser::new())]
     node: Option<String>,
+    #[command(flatten)]
+    accept: AcceptFlag,
     /// Volume name
     #[arg(value_name = "VOLUME", required_unless_present = "node",
           value_parser = NonEmptyStringValueParser::new())]
@@ -41,6 +44,7 @@ pub struct PromoteFlags {
 impl PromoteFlags {
     /// Promotes one copy or those of a node, and waits for the tasks to run with them.
     pub async fn run(self, client: &Client) -> Result<()> {
+        let client = &self.accept.apply_to(client);
         match (&self.node, &self.volume, &self.copy) {
             (Some(node), _, _) => self.promote_node(client, node).await,
             (None, Some(name), Some(copy)) => self.promote_copy(client, name, copy).await,

@@ -4,12 +4,12 @@
 use swarm_access::error::ApiError;
 use swarm_api::{Mount, Schedule, Service, ServiceSpec};
 use swarm_orchestrator::cron::CronSchedule;
+use swarm_orchestrator::volume::users::{FIRST_SLOT, unmanaged_reason};
 use swarm_spec::volume::claim;
 use swarm_spec::volume::policy::{self, BackupPolicy};
 use swarm_spec::volume::standby;
 
 use super::invalid;
-use crate::volume::users::{FIRST_SLOT, unmanaged_reason};
 
 /// Validates the policies of all mounts. The existence of the backup targets is checked in the
 /// transaction.
@@ -64,6 +64,9 @@ fn check_standby(spec: &ServiceSpec, mount: &Mount) -> Result<(), ApiError> {
 /// Validates the policy labels of a mount, and returns its backup policy.
 fn check_labels(mount: &Mount) -> Result<Option<BackupPolicy>, ApiError> {
     policy::node_loss(&mount.volume_labels).map_err(invalid)?;
+    for switch in [policy::BACKUP_SWITCH_LABEL, standby::SWITCH_LABEL] {
+        policy::check_switch(&mount.volume_labels, switch).map_err(invalid)?;
+    }
 
     let backup = policy::backup(&mount.volume_labels).map_err(invalid)?;
     if let Some(backup) = &backup {

@@ -4,11 +4,13 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use swarm_api::id::IdBuf;
+use swarm_api::object::Stored;
 use swarm_api::time::to_std_or;
 use swarm_api::{
     DeployOutcome, DeployResult, FailureAction, RequestVerdict, Service, Task, TaskState,
     UpdateState, defaults,
 };
+use swarm_spec::volume::accept;
 use swarm_spec::volume::claim::{self, Claim};
 
 use super::slot::SlotUpdate;
@@ -20,7 +22,7 @@ use crate::pass::wake::WakeupTime;
 use crate::revision;
 use crate::slot::restart_policy::is_finished;
 use crate::slot::{self_terminated, status_time};
-use crate::volume::sharing;
+use crate::volume::effect::{Acceptance, Change};
 
 impl RollingUpdate<'_> {
     /// Pauses the update when only slots that cannot be retried remain.
@@ -185,8 +187,8 @@ impl RollingUpdate<'_> {
 }
 
 /// Restores the previous spec, or pauses the update if that spec refers to a removed object,
-/// violates the trust policy, has a route or a port that now has another owner, or would give a
-/// managed volume a second writer.
+/// violates the trust policy, has a route or a port that now has another owner, or has an effect on
+/// data that nobody has accepted.
 pub fn start_rollback(pass: &mut Pass<'_>, mut service: Service, reason: &str) {
     let Some(previous) = service.previous_spec.clone() else { return };
     let obstacle = reference::find_missing(pass, &previous)
@@ -198,8 +200,15 @@ pub fn start_rollback(pass: &mut Pass<'_>, mut service: Service, reason: &str) {
 
     let failed = service.clone();
     revision::roll_back_spec(&mut service, previous, pass.now.into());
-    if let Some(conflict) = sharing::conflict_of_change(pass.view, &service) {
-        let message = format!("update paused {reason}; cannot roll back: {conflict}");
+    let acceptance = Acceptance { is_rollback: true, ..Acceptance::default() };
+    let unaccepted = Change::of_service(pass.view, &service).unaccepted(&acceptance);
+    if !unaccepted.is_empty() {
+        let names = accept::format_list(&unaccepted.into_iter().map(|item| item.name).collect());
+        let message = format!(
+            "update paused {reason}; a rollback would affect the service's data: to allow that, run \
+             'swarmctl service rollback --accept {names} {}'",
+            service.name()
+        );
         return set_status(pass, failed, UpdateState::UpdatePaused, &message);
     }
 

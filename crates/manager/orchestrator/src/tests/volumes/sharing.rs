@@ -128,7 +128,25 @@ fn automatic_rollback_does_not_add_a_writer() {
     assert_eq!(world.update_state("db"), UpdateState::UpdatePaused);
     let message = world.get_service("db").update_status.unwrap().message;
     assert!(
-        message.ends_with("2 replicas of service db would write to the volume data"),
+        message.ends_with("run 'swarmctl service rollback --accept shared:data db'"),
         "{message}"
     );
+}
+
+#[test]
+fn automatic_rollback_removes_a_volume_that_the_failed_update_has_added() {
+    let failure_action = FailureAction::FailureRollback.into();
+    let mut world = world_with_db(|spec| {
+        set_update_config(spec, UpdateConfig { failure_action, ..UpdateConfig::default() });
+    });
+
+    world.update_service("db", |spec| {
+        add_mount(spec, "src=logs");
+        set_standby(spec, "manual");
+        task_template(spec).container.as_mut().unwrap().image = "bad:2".into();
+    });
+    world.advance_secs(120);
+
+    assert_eq!(world.update_state("db"), UpdateState::RollbackCompleted);
+    world.assert_runs_on("db", "a");
 }

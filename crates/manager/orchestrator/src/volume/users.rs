@@ -1,7 +1,4 @@
-//! The services and tasks that use named volumes.
-//!
-//! A *claim* is a slot's use of a named volume, with the template in the name expanded. If the
-//! volume is managed, the slot's tasks are *bound* to it: they run on the node that has it.
+//! The services that use each volume name, whether or not their tasks are bound to the volume.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,11 +8,8 @@ use swarm_raft_store::View;
 use swarm_spec::volume::claim::{self, Claim};
 use swarm_spec::volume::policy::{self, NodeLoss};
 
-use crate::in_use::bound_tasks;
-use crate::operator::ownership::{literal_prefix, named_volumes};
-
 /// Number of the first slot of a replicated service.
-pub(crate) const FIRST_SLOT: u64 = 1;
+pub const FIRST_SLOT: u64 = 1;
 
 /// The services that mount named volumes, at any replica count. Avoids a scan of all services for
 /// each name.
@@ -27,10 +21,14 @@ pub struct VolumeUsers<'v> {
 
 impl<'v> VolumeUsers<'v> {
     pub fn new(view: &'v View) -> Self {
+        Self::among(view.all::<Service>())
+    }
+
+    pub(super) fn among(services: impl Iterator<Item = &'v Service>) -> Self {
         let mut users = Self { by_name: BTreeMap::new(), templates: Vec::new() };
-        for service in view.all::<Service>() {
-            for mount in named_volumes(service) {
-                let (literal, is_template) = literal_prefix(&mount.source);
+        for service in services {
+            for mount in service.task_spec().into_iter().flat_map(claim::named_mounts) {
+                let (literal, is_template) = claim::literal_prefix(&mount.source);
                 if is_template {
                     users.templates.push((literal, service));
                 } else {
@@ -62,18 +60,13 @@ pub fn slot_claims<'s>(view: &View, service: &'s Service, name: &str) -> Vec<Vec
 
     // Without templates, all slots claim the same volumes, so the first one represents them.
     let mut slots = BTreeSet::from([FIRST_SLOT]);
-    let has_template = claim::named_mounts(spec).any(|mount| {
-        let (_, is_template) = literal_prefix(&mount.source);
-        is_template
-    });
-    if has_template {
+    if claim::named_mounts(spec).any(claim::is_template) {
         // To find the slot of `data3` for the template `data{{.Task.Slot}}`, try the numbers in the
         // name. The volume's tasks are not enough, because a slot has none after scaling down.
         slots.extend(numbers_in(name));
-        if let Some(volume) = view.by_name::<Volume>(name) {
-            let tasks = bound_tasks(view, volume).filter(|task| task.service_id == service.id);
-            slots.extend(tasks.map(|task| task.slot));
-        }
+        let tasks = view.tasks_by_service(service.id()).filter(|task| !task.is_terminal());
+        let bound = tasks.filter(|task| task.volumes.iter().any(|binding| binding.name == name));
+        slots.extend(bound.map(|task| task.slot));
     }
 
     slots
