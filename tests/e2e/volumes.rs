@@ -7,6 +7,7 @@ mod moves;
 mod placement;
 mod planned;
 pub mod recipes;
+mod replica_data;
 mod standby;
 
 use std::path::PathBuf;

@@ -60,6 +60,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         .btree_map(["."])
         .boxed(".swarm.v1.Assignment.item.volume")
         .boxed(".swarm.v1.Volume.standby")
+        .boxed(".swarm.v1.TaskObservations.data")
         .compile_fds(descriptors)?;
     Ok(())
 }

@@ -43,6 +43,7 @@ pub mod observation;
 pub mod one_off;
 pub mod privileges;
 pub mod readiness;
+pub mod replica_data;
 pub mod restart_deadline;
 pub mod runtime;
 pub mod userns;

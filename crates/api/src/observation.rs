@@ -24,6 +24,10 @@ impl TaskObservations {
             self.unresponsive_mount.clear();
         }
 
+        if let Some(data) = &mut self.data {
+            data.truncate();
+        }
+
         if let Some(result) = &mut self.readiness {
             result.http_statuses.truncate(MAX_REQUESTS);
         }

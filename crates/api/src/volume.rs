@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::generated::{
     Backup, BackupConsistency, CopyRef, InventoryStatus, LastRefresh, Node, NodeAvailability,
     RecentNode, RecentNodes, RetainedCopy, Volume, VolumeAssignment, VolumeBinding,
-    VolumeOperation, VolumeOperationKind, VolumePhase, VolumeStage,
+    VolumeCondition, VolumeOperation, VolumeOperationKind, VolumePhase, VolumeStage,
 };
 use crate::id::Id;
 use crate::object::Stored;
@@ -118,6 +118,7 @@ impl Volume {
             name: self.name().to_owned(),
             volume_id: self.id.clone(),
             generation: self.generation,
+            anonymous: self.anonymous.as_ref().and_then(|anonymous| anonymous.mount.clone()),
         }
     }
 
@@ -235,6 +236,27 @@ impl Volume {
         for conflict in std::mem::take(&mut self.conflicts) {
             self.retained.push(RetainedCopy::new(conflict.node_id, conflict.generation, now));
         }
+    }
+
+    /// Retires all copies, so that the next task starts with an empty one.
+    pub fn abandon(&mut self, now: UnixTime) {
+        self.retire_all_copies(now);
+        self.generation = self.allocate_generation();
+        self.size_bytes = 0;
+        self.abandoned_at = Some(now.into());
+        self.first_restored_at = None;
+        self.set_condition(VolumeCondition::New);
+    }
+
+    /// Marks the volume as removed, which frees its name. All of its copies expire after
+    /// [`RETENTION_PERIOD`] at the latest.
+    pub fn remove(&mut self, now: UnixTime) {
+        self.retire_all_copies(now);
+        for copy in self.retained.iter_mut().filter(|copy| copy.is_kept) {
+            copy.is_kept = false;
+            copy.expires_at = Some((now + RETENTION_PERIOD).into());
+        }
+        self.pending_delete = true;
     }
 
     /// Returns the nodes that receive the volume in their assignments. May contain duplicates.

@@ -65,7 +65,7 @@ impl VolumeDisks {
     pub fn write(&mut self, node_id: &str, bindings: &[&VolumeBinding]) -> Result<(), String> {
         self.worker(node_id).mounted = bindings.iter().map(|b| b.volume_id.clone()).collect();
 
-        for VolumeBinding { name, volume_id, generation } in bindings.iter().copied() {
+        for VolumeBinding { name, volume_id, generation, .. } in bindings.iter().copied() {
             let mut others = self.workers.iter().filter(|(id, _)| *id != node_id);
             if let Some((other, _)) = others.find(|(_, w)| w.mounted.contains(volume_id)) {
                 return Err(format!(

@@ -17,6 +17,7 @@ mod images;
 mod joined;
 mod observe;
 mod readiness;
+mod replica_data;
 mod resources;
 mod restart;
 mod spec;

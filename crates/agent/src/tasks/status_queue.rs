@@ -154,12 +154,15 @@ impl StatusQueue {
     }
 
     /// Queues the status of a started task again if it is ahead of the one in `assigned`. Managers
-    /// that were reverted or recovered have forgotten statuses that they had accepted.
+    /// that were reverted or recovered have forgotten statuses that they had accepted, and those of
+    /// version 0.1 have dropped the task's data.
     pub fn resend_if_ahead(&self, assigned: &Task) {
         // The lock keeps this status from overtaking a newer one.
         let mut pending = self.shared.pending.lock();
         let Some(local) = self.shared.tasks.lock().get(assigned.id()).cloned() else { return };
-        if local.state() < TaskState::Running || local.state() <= assigned.state() {
+        let lacks_data = !assigned.is_terminal() && assigned.data().is_none();
+        let is_ahead = local.state() > assigned.state() || (lacks_data && local.data().is_some());
+        if local.state() < TaskState::Running || !is_ahead {
             return;
         }
 

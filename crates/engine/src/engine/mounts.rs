@@ -10,7 +10,7 @@ use pathrs::Root;
 use swarm_image::{ImageConfig, ImageError};
 
 use super::plugin_volumes::ContainerVolumes;
-use super::{Engine, propagation};
+use super::{Engine, image_volumes, propagation};
 use crate::docker_root::{self, DOCKER_ROOT, SHARED_DIRS, StatePath, VIEW_DIR};
 use crate::plan::{BindOptions, MountedImage, PlanMount};
 use crate::spec::{ContainerSpec, Mount, MountKind, Owner, Propagation};
@@ -83,17 +83,9 @@ impl Engine {
             Owner::User | Owner::Plugin => mounts.iter().try_for_each(ensure_source)?,
         }
 
-        for target in image.volumes.keys().map(clean_path) {
-            // Skip image volumes that are already mounted. Also skip those below a shared bind
-            // mount, because the mount would propagate to the host.
-            let is_covered = mounts.iter().any(|mount| {
-                *mount.target() == target
-                    || (mount.is_shared() && target.starts_with(mount.target()))
-            });
-            if !is_covered {
-                let mount = Mount::new(target, MountKind::anonymous_volume(""));
-                mounts.extend(self.resolve_volume(id, &mount, volumes)?);
-            }
+        for target in image_volumes::to_create(image, &spec.mounts) {
+            let mount = Mount::new(target, MountKind::anonymous_volume(""));
+            mounts.extend(self.resolve_volume(id, &mount, volumes)?);
         }
         Ok(mounts)
     }

@@ -6,12 +6,12 @@ use std::collections::BTreeMap;
 use swarm_image::ImageConfig;
 use tokio::task::spawn_blocking;
 
-use super::Engine;
+use super::{Engine, image_volumes};
+use crate::EngineError;
 use crate::plan::MountedImage;
 use crate::spec::{ContainerSpec, Mount, MountKind, Owner};
 use crate::state::Record;
 use crate::volume::{self, PluginMounts, VolumeRequest, is_local_driver};
-use crate::{EngineError, clean_path};
 
 /// The volumes of a new container that its record lists.
 #[derive(Default)]
@@ -84,17 +84,7 @@ fn add_image_volumes(spec: &mut ContainerSpec, image: &ImageConfig) {
     if is_local_driver(&spec.volume_driver) {
         return;
     }
-    for target in image.volumes.keys().map(clean_path) {
-        // A volume below a shared bind mount would propagate to the host.
-        let is_covered = spec.mounts.iter().any(|mount| match mount.kind {
-            MountKind::Bind { propagation, .. } if propagation.is_shared() => {
-                target.starts_with(&mount.target)
-            }
-            _ => mount.target == target,
-        });
-        if !is_covered {
-            let kind = MountKind::anonymous_volume(&spec.volume_driver);
-            spec.mounts.push(Mount::new(target, kind));
-        }
+    for target in image_volumes::to_create(image, &spec.mounts) {
+        spec.mounts.push(Mount::new(target, MountKind::anonymous_volume(&spec.volume_driver)));
     }
 }

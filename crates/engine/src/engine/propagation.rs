@@ -23,7 +23,7 @@ pub fn validate(source: &Path, propagation: Propagation) -> Result<(), Propagati
     // A missing source is reported when the mounts are resolved.
     let Ok(path) = source.canonicalize() else { return Ok(()) };
     let table = mounts::list().unwrap_or_default();
-    let Some(mount) = find_mount(&path, table) else { return Ok(()) };
+    let Some(mount) = find_mount(&path, &table) else { return Ok(()) };
 
     let required = if propagation.is_shared() && !mount.is_shared {
         "shared"
@@ -32,12 +32,12 @@ pub fn validate(source: &Path, propagation: Propagation) -> Result<(), Propagati
     } else {
         return Ok(());
     };
-    Err(PropagationError { path: source.to_owned(), mount_point: mount.path, required })
+    Err(PropagationError { path: source.to_owned(), mount_point: mount.path.clone(), required })
 }
 
 /// Returns the mount that contains `path`.
-fn find_mount(path: &Path, table: Vec<Mount>) -> Option<Mount> {
-    let candidates = table.into_iter().filter(|mount| path.starts_with(&mount.path));
+pub(super) fn find_mount<'t>(path: &Path, table: &'t [Mount]) -> Option<&'t Mount> {
+    let candidates = table.iter().filter(|mount| path.starts_with(&mount.path));
     // Among mounts on the same mount point, the last entry is the topmost.
     candidates.max_by_key(|mount| mount.path.components().count())
 }
@@ -52,8 +52,9 @@ mod tests {
                      2 1 8:2 / /data rw,noatime - ext4 /dev/sdb rw\n\
                      3 1 8:2 / /data rw master:4 - ext4 /dev/sdb rw\n\
                      4 1 8:2 / /my\\040data rw shared:7 master:4 - ext4 /dev/sdb rw\n";
+        let table = mounts::parse(table.as_bytes());
         let lookup = |path: &str| {
-            let mount = find_mount(Path::new(path), mounts::parse(table.as_bytes())).unwrap();
+            let mount = find_mount(Path::new(path), &table).unwrap();
             (mount.path.display().to_string(), mount.is_shared, mount.is_slave)
         };
         assert_eq!(lookup("/database"), ("/".into(), true, false));

@@ -223,9 +223,13 @@ impl VolumeStore {
     }
 
     /// Removes the anonymous volume of a container. A failure of its plugin does not fail the
-    /// removal of the container.
+    /// removal of the container. A volume that has become managed stays.
     pub(crate) async fn remove_anonymous(&self, name: &str) -> Result<(), EngineError> {
-        if !self.get(name).await?.is_plugin() {
+        let volume = self.get(name).await?;
+        if volume.copy.is_some() {
+            return Ok(());
+        }
+        if !volume.is_plugin() {
             return self.remove_directory(name).await;
         }
         let _ = timeout(CLEANUP_WAIT, self.spawn_plugin_removal(name)).await;

@@ -167,6 +167,7 @@ fn orchestrate_all(
     while pass.remaining_capacity() > 0
         && let Some(id) = services.next()
     {
+        volume::replica::reconcile(pass, &id);
         let wakeup_time = orchestrate::orchestrate(pass, &id).earliest();
         volume::adopt::adopt_assigned_tasks(pass, &id);
         wakeup_times.insert(id, wakeup_time);

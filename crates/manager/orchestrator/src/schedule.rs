@@ -4,13 +4,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_api::id::{Id, IdBuf};
-use swarm_api::{Network, Node, PlacementStrategy, Service, Task, TaskState};
+use swarm_api::{Network, Node, PlacementStrategy, Service, Task, TaskState, UpdateOrder};
 use swarm_scheduler::{Candidate, ClusterView, Decision, Outcome, Preemption, TaskGroup, schedule};
 
 use super::allocate::{AllocationError, IpPools, allocate_service, attach_task};
 use super::orchestrate::depends_on;
 use super::pass::Pass;
 use super::slot::disruption::preemption_budget;
+use super::slot::update_order;
+use super::volume::replica::{self, STOP_FIRST_REASON};
 
 mod batch;
 mod predecessor;
@@ -252,7 +254,12 @@ fn assign_to_node(
     let networks = attach_task(pass, pools, service, task, node_id)?;
     let generic_resources = cluster.assigned_generic_resources(node_id, task.id()).to_vec();
 
-    let is_stop_first = stop_first_reason.is_some();
+    let has_data = replica::has_data(pass, service, task);
+    let is_start_first = update_order(service, service.update_config()) == UpdateOrder::StartFirst;
+    let is_overridden = has_data && is_start_first && task.desired_state() == TaskState::Ready;
+    let stop_first_reason = stop_first_reason.or(is_overridden.then_some(STOP_FIRST_REASON));
+
+    let is_stop_first = stop_first_reason.is_some() || has_data;
     let stop_first_reason = stop_first_reason.unwrap_or_default();
     pass.edit_task(task.id(), |t| {
         t.node_id = node_id.into();

@@ -8,7 +8,7 @@ use prost::Message;
 use swarm_api::id::Id;
 use swarm_api::time::UnixTime;
 use swarm_api::{
-    Network, NetworkAttachment, Node, RejectedStatus, Task, TaskState, TaskStatus,
+    Network, NetworkAttachment, Node, ObservedVolume, RejectedStatus, Task, TaskState, TaskStatus,
     TaskStatusUpdate, TerminationReason, id, name,
 };
 use swarm_controller::clock::Clock;
@@ -137,6 +137,7 @@ pub(crate) fn sanitize(task: &Task, status: &TaskStatus) -> TaskStatus {
         status.set_termination_reason(TerminationReason::Evicted);
     }
 
+    keep_volumes_with_data(task, &mut status);
     status.truncate_messages();
     status.host_ports.truncate(task.endpoint.as_ref().map_or(0, |endpoint| endpoint.ports.len()));
     status.host_ports.retain(|port| port.encoded_len() <= MAX_HOST_PORT_BYTES);
@@ -170,6 +171,20 @@ pub(crate) fn sanitize(task: &Task, status: &TaskStatus) -> TaskStatus {
 
     // The truncated lists still have the capacity of the reported ones, which a clone does not.
     status.clone()
+}
+
+/// Keeps the anonymous volumes in which the task has reported data. Otherwise a node could make the
+/// leader adopt and release any number of volumes.
+fn keep_volumes_with_data(task: &Task, status: &mut TaskStatus) {
+    let mut volumes: Vec<ObservedVolume> = task.volumes_with_data().cloned().collect();
+    if volumes.is_empty() {
+        return;
+    }
+
+    let data = status.observations.get_or_insert_default().data.get_or_insert_default();
+    data.anonymous_volumes.retain(|new| volumes.iter().all(|known| known.name != new.name));
+    volumes.append(&mut data.anonymous_volumes);
+    data.anonymous_volumes = volumes;
 }
 
 /// Returns whether a node may report `address` for the task: it must be a unicast address, in one

@@ -10,6 +10,7 @@ use std::time::Duration;
 use swarm_api::id::Id;
 use swarm_api::object::Stored;
 use swarm_api::time::UnixTime;
+use swarm_api::version::MinorVersion;
 use swarm_api::{
     Annotations, Cluster, ClusterSpec, ContainerSpec, EndpointSpec, GlobalMode, Mount, Network,
     NetworkAttachmentConfig, NetworkSpec, Node, NodeAvailability, NodeDescription, NodeSpec,
@@ -64,6 +65,7 @@ impl World {
                 task_history_limit: 5,
                 ..Default::default()
             }),
+            cluster_version: MinorVersion::of_binary().to_string(),
             ..Default::default()
         });
         world.create_network("ingress", |spec| spec.ingress = true);

@@ -20,6 +20,8 @@
 //!   assigned.
 //! - `locate` finds data that exists before its volume does, and `users` the services of a name.
 //! - `effect` predicts with those rules what a change would do to data, before it is committed.
+//! - `anonymous` and `host_directory` track the data that no volume name identifies, and `replica`
+//!   applies both to a slot.
 //! - `site` determines where a task can run, and `automatic_move` moves its volumes if it cannot
 //!   run there.
 //! - `standby` places the standby copy and schedules its passes, and `failover` switches to it.
@@ -30,16 +32,19 @@
 //! - `replace` stops and replaces tasks on behalf of a volume.
 
 pub(crate) mod adopt;
+pub mod anonymous;
 pub mod automatic_move;
 pub(crate) mod binding;
 mod copies;
 pub mod effect;
 pub mod failover;
+pub mod host_directory;
 pub(crate) mod locate;
 mod operation;
 pub mod planned_absence;
 pub mod recovery;
 pub(crate) mod replace;
+pub(crate) mod replica;
 mod retry;
 pub mod returned_node;
 pub(crate) mod site;
@@ -75,6 +80,9 @@ pub(crate) fn reconcile_volumes(
         standby::reconcile(pass, &id, &mut wakeup);
         replace::replace_stale_tasks(pass, &id);
         if let Some(volume) = pass.volume(&id) {
+            services.extend(anonymous::service_id(pass, volume));
+            // A pending task is tried again when the wait for the volume's node ends.
+            anonymous::is_lost(pass, volume, &mut wakeup);
             if let Some(time) = retry::retry_time(volume, pass.now) {
                 wakeup.request_at(time);
             }

@@ -144,6 +144,7 @@ impl ContainerController {
             tracing::warn!(task = %self.task.id, setting, "the kernel does not support a setting");
         }
 
+        self.mount_replica_volumes(&mut spec).await?;
         spec.memory_group = resources::memory_group(&self.task);
         spec.volume_copies = crate::volumes::required_copies(&self.task.volumes);
         Ok(spec)

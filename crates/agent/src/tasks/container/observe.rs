@@ -65,6 +65,8 @@ pub(super) struct Observer {
     pids: ReachedLimit,
     /// The kernel's count at the previous sample.
     denied_forks: u64,
+    /// Earliest time of the next search for data in the anonymous volumes of a running container.
+    pub(super) data_due_at: Option<Instant>,
 }
 
 impl Observer {
@@ -172,6 +174,9 @@ impl ContainerController {
                 self.observe_names(interval).await;
             }
             self.observe_pressure(sources.clone()).await;
+            if let Some(container) = self.find_container() {
+                Box::pin(self.observe_data(&container)).await;
+            }
             if self.current_observations() != reported {
                 return;
             }

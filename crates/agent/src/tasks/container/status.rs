@@ -17,6 +17,10 @@ impl ContainerController {
 
     pub(super) async fn current_status(&self) -> ControllerStatus {
         let container = self.find_container();
+        if let Some(container) = &container {
+            Box::pin(self.observe_data(container)).await;
+        }
+
         let exit = container.as_ref().and_then(exit_of);
         let pre_stop_errors = self.pre_stop_errors(container.as_ref()).await;
 

@@ -3,7 +3,7 @@
 
 use swarm_api::mount::Sharing;
 use swarm_api::service_spec::Mode;
-use swarm_api::{Mount, Service, TaskSpec, one_off};
+use swarm_api::{Mount, Service, TaskSpec, Volume, one_off};
 use swarm_template::{Context, Expander};
 
 use super::policy::{self, NodeLoss};
@@ -105,6 +105,13 @@ pub fn source_pattern(service: &Service, mount: &Mount, slot: u64) -> Option<Str
 /// node.
 pub fn find_mount<'a>(service: &'a Service, name: &str) -> Option<&'a Mount> {
     named_mounts(service.task_spec()?).find(|mount| can_expand_to(service, mount, name))
+}
+
+/// Returns whether the tasks of `service` mount the volume, by its name or as an anonymous volume of
+/// one of the service's replicas.
+pub fn uses(service: &Service, volume: &Volume) -> bool {
+    volume.anonymous.as_ref().is_some_and(|anonymous| anonymous.belongs_to(service))
+        || find_mount(service, volume.copy_name()).is_some()
 }
 
 /// Like [`find_mount`], but returns only a mount with standby labels.

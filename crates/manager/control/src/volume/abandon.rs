@@ -1,7 +1,6 @@
 //! Abandons the current copy of a volume, so that its tasks start with an empty one.
 
 use swarm_access::error::ApiError;
-use swarm_api::VolumeCondition;
 use swarm_api::object::Stored;
 use swarm_rpc::{AbandonVolumeRequest, AbandonVolumeResponse};
 
@@ -27,12 +26,7 @@ pub async fn abandon(
             }
 
             operation::ensure_idle(&mut volume, now)?;
-            volume.retire_all_copies(now);
-            volume.generation = volume.allocate_generation();
-            volume.size_bytes = 0;
-            volume.abandoned_at = Some(now.into());
-            volume.first_restored_at = None;
-            volume.set_condition(VolumeCondition::New);
+            volume.abandon(now);
 
             let id = volume.id().to_owned();
             tx.update(volume)?;

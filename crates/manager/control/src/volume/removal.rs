@@ -4,7 +4,6 @@
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::time::UnixTime;
-use swarm_api::volume::RETENTION_PERIOD;
 use swarm_api::{Service, Volume};
 use swarm_raft_store::{Transaction, View};
 use swarm_rpc::{RemoveVolumeRequest, RemoveVolumeResponse};
@@ -60,15 +59,10 @@ pub fn remove(
         return Err(ApiError::Conflict(format!("volume {} is in use by {user}", volume.name())));
     }
 
-    volume.retire_all_copies(now);
-    for copy in volume.retained.iter_mut().filter(|copy| copy.is_kept) {
-        copy.is_kept = false;
-        copy.expires_at = Some((now + RETENTION_PERIOD).into());
-    }
+    volume.remove(now);
     if copies == Copies::Purge {
         expire_copies(&mut volume);
     }
-    volume.pending_delete = true;
     Ok(tx.update(volume)?)
 }
 
@@ -94,10 +88,7 @@ fn expire_copies(volume: &mut Volume) {
 
 /// Describes a service, task or operation that uses the volume.
 fn find_user(view: &View, volume: &Volume) -> Option<String> {
-    let mut services = view.all::<Service>();
-    if let Some(service) =
-        services.find(|service| claim::find_mount(service, volume.name()).is_some())
-    {
+    if let Some(service) = view.all::<Service>().find(|service| claim::uses(service, volume)) {
         return Some(format!("service {}", service.name()));
     }
 

@@ -14,8 +14,8 @@ use crate::slot::node_condition::NodeCondition;
 use crate::slot::restart_policy::should_restart;
 use crate::slot::serving::AvailabilityGuard;
 use crate::slot::{Slot, is_prepared, may_overlap, self_terminated, tasks_by_slot, update_order};
-use crate::volume::replace;
 use crate::volume::site::keeps_volumes;
+use crate::volume::{host_directory, replace, replica};
 
 /// Per-pass limits on moving a service's slots: the remaining parallelism and the tasks that must
 /// keep serving. Computed on first use.
@@ -80,7 +80,8 @@ pub(crate) fn drain_slot(
         .iter()
         .partition(|task| NodeCondition::for_task(pass, task) == NodeCondition::Draining);
     let Some(&last_draining) = draining.last() else { return };
-    if stays_with_volumes(pass, service, last_draining) && !service.is_job() {
+    if stays_with_volumes(pass, service, last_draining) && !service.is_job() && !service.is_global()
+    {
         return stop_in_place(pass, service, &draining);
     }
 
@@ -119,9 +120,9 @@ pub(crate) fn drain_slot(
     }
 }
 
-/// Returns whether the task has managed volumes that remain on its node during the drain.
+/// Returns whether the task has data that remains on its node during the drain.
 fn stays_with_volumes(pass: &Pass<'_>, service: &Service, task: &Task) -> bool {
-    !task.volumes.is_empty()
+    (!task.volumes.is_empty() || host_directory::holding(pass, service, task).is_some())
         && pass.node_of(task).is_some_and(|node| keeps_volumes(pass, service, node))
         && !is_superseded(pass, task)
 }
@@ -160,6 +161,7 @@ fn create_replacement(
 ) {
     let update: Option<&UpdateConfig> = service.spec.as_ref().and_then(|s| s.update.as_ref());
     let overlaps = update_order(service, update) == UpdateOrder::StartFirst || may_overlap(service);
+    let overlaps = overlaps && !replica::has_data(pass, service, last);
     let desired = if overlaps { TaskState::Running } else { TaskState::Ready };
 
     // If an earlier replacement failed, the restart delay applies to the next attempt.

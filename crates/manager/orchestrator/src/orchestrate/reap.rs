@@ -7,6 +7,7 @@ use swarm_api::{FailureAction, RestartPolicy, Service, Task, TaskState, UpdateSt
 use crate::pass::Pass;
 use crate::slot::restart_policy::attempts_in_window;
 use crate::slot::tasks_by_slot;
+use crate::volume::anonymous::awaits_adoption;
 
 /// Hard limit on the recent tasks of a slot, and on its restart attempts, that are retained.
 const MAX_HISTORY: usize = 100;
@@ -34,6 +35,7 @@ pub(crate) fn reap_removed_tasks(pass: &mut Pass<'_>, service_id: &Id<Service>) 
     let to_delete: Vec<IdBuf<Task>> = pass
         .tasks_of_service(service_id)
         .filter(|task| task.desired_state() >= TaskState::Remove && task.is_terminal())
+        .filter(|task| !awaits_adoption(pass, task))
         .map(|task| task.id().to_owned())
         .collect();
 
@@ -54,7 +56,7 @@ pub(crate) fn reap_history(pass: &mut Pass<'_>, service: &Service) {
 
         let terminated = tasks.iter().filter(|task| task.is_terminal() && !task.should_run());
         for task in terminated.take(excess) {
-            if !attempts.contains(&task.id()) {
+            if !attempts.contains(&task.id()) && !awaits_adoption(pass, task) {
                 to_delete.push(task.id().to_owned());
             }
         }

@@ -10,6 +10,7 @@ use crate::slot::new_task::{create_task, initial_state};
 use crate::slot::restart_policy::is_occupied;
 use crate::slot::{Slot, may_overlap, replicas, target_state, tasks_by_slot};
 use crate::volume::adopt::keep_order;
+use crate::volume::replica;
 
 /// Creates tasks for missing slots and removes the tasks of surplus slots.
 pub(crate) fn scale(pass: &mut Pass<'_>, service: &Service) {
@@ -26,7 +27,9 @@ pub(crate) fn scale(pass: &mut Pass<'_>, service: &Service) {
     }
 
     let used: BTreeSet<u64> = occupied.keys().map(|slot| slot.number).collect();
-    let free = (1..).filter(|number| !used.contains(number));
+    let with_volumes = replica::slots_with_volumes(pass, service);
+    let others = (1..).filter(|number| !with_volumes.contains(number));
+    let free = with_volumes.iter().copied().chain(others).filter(|number| !used.contains(number));
     // If the plan cannot hold all tasks, its commit triggers another pass, which creates the rest.
     // At least one task is created, so that there is such a commit.
     let count = (target - occupied.len()).min(pass.remaining_capacity().max(1));
@@ -52,8 +55,8 @@ pub(crate) fn scale(pass: &mut Pass<'_>, service: &Service) {
 
 /// Returns the tasks of the slots to remove when scaling down. Unassigned slots are removed first,
 /// then slots on the nodes with the most replicas. Within a node, non-running slots are removed
-/// first, then the highest numbers. Managed volumes take precedence over this order; see
-/// [`keep_order`].
+/// first, then the highest numbers. Data takes precedence over this order: managed volumes (see
+/// [`keep_order`]), then a host directory, and then the anonymous volumes of the lowest slots.
 fn surplus_task_ids(
     pass: &Pass<'_>,
     service: &Service,
@@ -85,8 +88,15 @@ fn surplus_task_ids(
 
     // Keep each node's first slot before any node's second. The sort is stable, so running and
     // low-numbered slots remain first among equal ranks.
+    let directory_node = replica::directory_node(pass, service);
+    let with_volumes = replica::slots_with_volumes(pass, service);
     slots.sort_by_cached_key(|slot| {
-        (keep_order(pass, service, slot.number, slot.node_id), slot.rank_on_node)
+        (
+            keep_order(pass, service, slot.number, slot.node_id),
+            directory_node.is_some_and(|node_id| slot.node_id != Some(node_id)),
+            with_volumes.get(&slot.number).copied().unwrap_or(u64::MAX),
+            slot.rank_on_node,
+        )
     });
     slots[target..].iter().flat_map(|slot| slot.tasks).map(|task| task.id().to_owned()).collect()
 }

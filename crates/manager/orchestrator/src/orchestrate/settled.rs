@@ -58,7 +58,16 @@ pub(crate) fn is_normal_progress(old: &Task, new: &Task) -> bool {
     old.occupies_node()
         && new.occupies_node()
         && awaits_volumes(old) == awaits_volumes(new)
+        && !may_change_replica_data(old, new)
         && eq_ignoring_status(old, new)
+}
+
+/// Returns whether the task has reported data, or has advanced to a state in which its report counts.
+fn may_change_replica_data(old: &Task, new: &Task) -> bool {
+    let has_data = new.volumes_with_data().next().is_some()
+        || new.volumes.iter().any(|binding| binding.anonymous.is_some())
+        || new.data().is_some_and(|data| !data.local_mounts.is_empty());
+    has_data && (old.data() != new.data() || old.state() != new.state())
 }
 
 fn awaits_volumes(task: &Task) -> bool {

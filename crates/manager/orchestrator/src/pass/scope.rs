@@ -70,10 +70,11 @@ impl Scope {
             self.add_node_change(change.action, node, change.old());
         } else if let Some(cluster) = change.object::<Cluster>() {
             let is_unchanged = change.old().is_some_and(|old: &Cluster| {
-                // A policy can stop running tasks.
+                // A policy can stop running tasks, and a new version can adopt their data.
                 old.spec == cluster.spec
                     && old.default_addr_pool == cluster.default_addr_pool
                     && old.stack_policies == cluster.stack_policies
+                    && old.cluster_version == cluster.cluster_version
             });
             self.full |= !is_unchanged;
             // A failover may be waiting for the upgrade of a node to end.

@@ -1,10 +1,11 @@
 //! Volumes in a pass: the indexes that persist across passes, and the pending changes.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeBounds;
 
 use swarm_api::id::{Id, IdBuf};
 use swarm_api::object::Stored;
-use swarm_api::{CopyRef, LocalVolume, Node, Task, Volume, VolumeBinding};
+use swarm_api::{CopyRef, LocalVolume, Node, Service, Task, Volume, VolumeBinding};
 
 use super::Pass;
 
@@ -21,6 +22,7 @@ pub(crate) struct VolumeIndex {
     nodes_by_name: MultiMap<String, Node>,
     /// IDs of the nodes that report a sealed copy, by volume ID.
     sealing_nodes: MultiMap<IdBuf<Volume>, Node>,
+    anonymous: AnonymousIndex,
     /// IDs of the volumes with an operation in progress.
     pub(crate) busy_volumes: BTreeSet<IdBuf<Volume>>,
 }
@@ -57,11 +59,40 @@ impl VolumeIndex {
     pub(crate) fn replace_volume(&mut self, old: Option<&Volume>, new: Option<&Volume>) {
         if let Some(old) = old {
             self.busy_volumes.remove(old.id());
+            self.anonymous.remove(old);
+        }
+        if let Some(new) = new {
+            self.anonymous.insert(new);
         }
         if let Some(new) = new
             && new.operation.is_some()
         {
             self.busy_volumes.insert(new.id().to_owned());
+        }
+    }
+}
+
+/// IDs of the anonymous volumes by service and slot. Each is listed under the ID and the name of its
+/// service, because a removed service has no name, and a new deployment has another ID.
+#[derive(Clone, Debug, Default, PartialEq)]
+struct AnonymousIndex(BTreeMap<String, MultiMap<u64, Volume>>);
+
+impl AnonymousIndex {
+    fn insert(&mut self, volume: &Volume) {
+        let Some(anonymous) = &volume.anonymous else { return };
+        for key in [&anonymous.service_id, &anonymous.service_name] {
+            insert_entry(self.0.entry(key.clone()).or_default(), &anonymous.slot, volume.id());
+        }
+    }
+
+    fn remove(&mut self, volume: &Volume) {
+        let Some(anonymous) = &volume.anonymous else { return };
+        for key in [&anonymous.service_id, &anonymous.service_name] {
+            let Some(slots) = self.0.get_mut(key) else { continue };
+            remove_entry(slots, &anonymous.slot, volume.id());
+            if slots.is_empty() {
+                self.0.remove(key);
+            }
         }
     }
 }
@@ -105,6 +136,7 @@ pub(crate) struct VolumeChanges {
     pub(crate) stopped_task_ids: BTreeSet<IdBuf<Task>>,
     /// IDs of the created volumes by name.
     created_ids: BTreeMap<String, IdBuf<Volume>>,
+    created_anonymous: AnonymousIndex,
     /// IDs of the tasks bound in this pass, by volume ID.
     bound_tasks: MultiMap<IdBuf<Volume>, Task>,
 }
@@ -125,6 +157,30 @@ impl Pass<'_> {
         }
     }
 
+    /// Returns the anonymous volumes of these slots of a service, which may have been removed.
+    pub(crate) fn anonymous_volumes(
+        &self,
+        service_id: &Id<Service>,
+        slots: impl RangeBounds<u64> + Clone,
+    ) -> Vec<&Volume> {
+        let service = self.service(service_id);
+        let key = service.map_or(service_id.as_str(), Service::spec_name);
+
+        let mut volumes = Vec::new();
+        for index in [&self.cache.volumes().anonymous, &self.volumes.created_anonymous] {
+            let Some(by_slot) = index.0.get(key) else { continue };
+            let ids = by_slot.range(slots.clone()).flat_map(|(_, ids)| ids);
+            volumes.extend(ids.filter_map(|id| self.volume(id)));
+        }
+        volumes.retain(|volume| {
+            volume.anonymous.as_ref().is_some_and(|anonymous| match service {
+                Some(service) => anonymous.belongs_to(service),
+                None => anonymous.service_id == key,
+            })
+        });
+        volumes
+    }
+
     /// Returns the node with the current copy, unless there is no copy or the node was removed.
     pub(crate) fn owner_of(&self, volume: &Volume) -> Option<&Node> {
         self.node(volume.node_id()?)
@@ -137,6 +193,7 @@ impl Pass<'_> {
             Some(_) => {}
             None => {
                 self.volumes.created_ids.insert(volume.name().to_owned(), volume.id().to_owned());
+                self.volumes.created_anonymous.insert(&volume);
             }
         }
         self.volumes.written.insert(volume.id().to_owned(), volume);

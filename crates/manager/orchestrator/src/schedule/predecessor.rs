@@ -12,6 +12,7 @@ use crate::allocate::{AllocationError, IpPools};
 use crate::pass::Pass;
 use crate::slot::node_condition::NodeCondition;
 use crate::slot::{Slot, update_order};
+use crate::volume::replica;
 
 /// Sets the predecessor of each replacement task in the group.
 pub(crate) fn set_predecessors<'d>(pass: &'d Pass<'_>, group: &mut TaskGroup<'d>) {
@@ -26,6 +27,7 @@ pub(crate) fn set_predecessors<'d>(pass: &'d Pass<'_>, group: &mut TaskGroup<'d>
 
     for candidate in group.tasks.iter_mut().filter(|task| is_replacement(pass, task.task_id)) {
         let Some(task) = pass.task(candidate.task_id) else { continue };
+        let may_overlap = may_overlap && !replica::has_data(pass, service, task);
         candidate.predecessor = by_slot.get(&Slot::for_task(task)).and_then(|old| {
             Some(Predecessor { task_id: old.id(), node_id: old.node_id()?, may_overlap })
         });

@@ -1,5 +1,5 @@
-//! Scheduling of tasks with managed volumes. They are placed one at a time, because each placement
-//! can create a volume or start a move that constrains the next.
+//! Scheduling of tasks with managed volumes or a host directory. They are placed one at a time,
+//! because each placement can create a volume or start a move that constrains the next.
 //!
 //! A *writer* is a task with a stateful claim, which creates the volume if it does not exist. A
 //! *reader* is only bound to volumes that exist. To *hold* a task is to leave it pending with a
@@ -17,13 +17,16 @@ use swarm_spec::volume::claim::{self, Claim};
 use super::{PendingTasks, apply_decision, predecessor, task_group};
 use crate::allocate::IpPools;
 use crate::pass::Pass;
-use crate::slot::bound_copy::{is_live, next_generation};
+use crate::pass::wake::WakeupTime;
+use crate::slot::bound_copy::{bound_generation, is_live, next_generation};
+use crate::slot::siblings;
 use crate::volume::automatic_move::VolumeGroup;
 use crate::volume::binding::{bind, ensure_volume, managed_claims};
+use crate::volume::host_directory::{self, Directory};
 use crate::volume::site::{
     Site, describe, fence_reason, find_site, pending_restart_node, resume_node,
 };
-use crate::volume::{locate, recovery};
+use crate::volume::{anonymous, locate, recovery, replica};
 
 /// Leaves the choice of the node to the scheduler.
 const ANY_NODE: Option<&Id<Node>> = None;
@@ -69,8 +72,9 @@ impl StatefulScheduler<'_> {
         let mut queue: Vec<(&Service, Task)> = Vec::new();
         for task in pending.values().flatten() {
             if let Some(spec) = task.spec.as_deref()
-                && claim::named_mounts(spec).next().is_some()
                 && let Some(service) = services.get(task.service_id())
+                && (claim::named_mounts(spec).next().is_some()
+                    || replica::has_data(pass, service, task))
             {
                 queue.push((service, task.clone()));
             }
@@ -113,9 +117,23 @@ impl StatefulScheduler<'_> {
             return true;
         }
 
+        if would_overlap(pass, service, task) {
+            pass.raise_desired_state(task.id(), TaskState::Remove);
+            return true;
+        }
+        if service.is_global() {
+            bind_on_own_node(pass, task);
+            return false;
+        }
+
         let Some(spec) = task.spec.as_deref() else { return false };
-        let claims = managed_claims(pass, service, spec, task.slot);
-        if claims.is_empty() {
+        let mut claims = managed_claims(pass, service, spec, task.slot);
+        let (lost, reachable): (Vec<&Volume>, Vec<&Volume>) = anonymous::of_replica(pass, task)
+            .into_iter()
+            .partition(|volume| anonymous::is_lost(pass, volume, &mut WakeupTime::default()));
+        let lost: Vec<Volume> = lost.into_iter().cloned().collect();
+        claims.extend(reachable.into_iter().map(anonymous::claim));
+        if claims.is_empty() && !replica::has_data(pass, service, task) {
             return false;
         }
 
@@ -159,6 +177,11 @@ impl StatefulScheduler<'_> {
         if let Some(RequiredMove { volumes, cause }) = required_move {
             let reason = format!("required by service {}: {cause}", service.name());
             volumes.start_move(pass, &node_id, &reason);
+        }
+        // A lost volume is given up only now, because a task that has no other node gains nothing.
+        for volume in &lost {
+            anonymous::replace_lost(pass, volume.id());
+            claims.push(anonymous::claim(volume));
         }
         for claim in &claims {
             ensure_volume(pass, claim, &node_id);
@@ -213,14 +236,21 @@ impl StatefulScheduler<'_> {
             return Some(Placement::without_move(with_location(pass, &volumes, outcome)));
         }
 
-        let outcome = match find_site(pass, group.spec, &volumes) {
-            Site::Anywhere => self.schedule_task(pass, &group, ANY_NODE)?,
-            Site::Node(node_id) => {
+        let directory = host_directory::holding(pass, service, task);
+        let outcome = match (find_site(pass, group.spec, &volumes), directory) {
+            (Site::Anywhere, None) => self.schedule_task(pass, &group, ANY_NODE)?,
+            (Site::Anywhere, Some(directory)) => {
+                with_directory(directory, self.schedule_on(pass, &group, directory.node.id())?)
+            }
+            (Site::Node(node_id), Some(directory)) if node_id != directory.node.id() => {
+                with_directory(directory, Outcome::Unschedulable(describe(pass, &volumes)))
+            }
+            (Site::Node(node_id), _) => {
                 with_location(pass, &volumes, self.schedule_on(pass, &group, &node_id)?)
             }
-            Site::Unavailable(reason) => Outcome::Unschedulable(reason),
-            Site::AnotherNode(cause) => {
-                return self.plan_move(pass, service, &group, &volumes, cause);
+            (Site::Unavailable(reason), _) => Outcome::Unschedulable(reason),
+            (Site::AnotherNode(cause), _) => {
+                return self.plan_move(pass, service, &group, &volumes, directory, cause);
             }
         };
         Some(Placement::without_move(outcome))
@@ -233,6 +263,7 @@ impl StatefulScheduler<'_> {
         service: &Service,
         group: &TaskGroup<'_>,
         volumes: &[&Volume],
+        directory: Option<Directory<'_>>,
         cause: String,
     ) -> Option<Placement> {
         let connected = VolumeGroup::connected_to(pass, volumes);
@@ -240,7 +271,8 @@ impl StatefulScheduler<'_> {
             return Some(Placement::without_move(Outcome::Unschedulable(reason)));
         }
 
-        let fits = explain(self.cluster, group, pass.now);
+        let mut fits = explain(self.cluster, group, pass.now);
+        fits.retain(|fit| directory.is_none_or(|directory| fit.node_id == directory.node.id()));
         let Some(node_id) = connected.destination(pass, service, &fits) else {
             let name = volumes.first()?.name();
             let reason = format!(
@@ -297,6 +329,24 @@ impl StatefulScheduler<'_> {
     }
 }
 
+/// Returns whether the task would start next to its predecessor, because a drain created it before
+/// the replica had reported data. The drain then creates one that waits.
+fn would_overlap(pass: &Pass<'_>, service: &Service, task: &Task) -> bool {
+    task.desired_state() > TaskState::Ready
+        && replica::has_data(pass, service, task)
+        && siblings(pass, task).any(|other| is_live(other) && other.occupies_node())
+}
+
+/// Binds the task of a global service to the anonymous volumes on its node, which never move.
+fn bind_on_own_node(pass: &mut Pass<'_>, task: &Task) {
+    let volumes = anonymous::of_replica(pass, task).into_iter();
+    let unbound = volumes.filter(|volume| bound_generation(task, volume).is_none());
+    for volume in unbound.cloned().collect::<Vec<Volume>>() {
+        let generation = volume.generation;
+        bind(pass, task, volume, generation);
+    }
+}
+
 /// Stops the outdated tasks of other slots that write to a volume which now belongs to the slot of
 /// `task`. The node starts `task` once they have exited.
 ///
@@ -332,4 +382,14 @@ fn with_location(pass: &Pass<'_>, volumes: &[&Volume], outcome: Outcome) -> Outc
         message += &format!("; wait for the node, or run 'swarmctl volume move {name} NODE'");
     }
     Outcome::Unschedulable(message)
+}
+
+/// Adds the location of the directory and the user's options to the reason that the task cannot run
+/// there.
+fn with_directory(directory: Directory<'_>, outcome: Outcome) -> Outcome {
+    let Outcome::Unschedulable(reason) = outcome else { return outcome };
+    Outcome::Unschedulable(format!(
+        "{}: {reason}; wait for the node, or continue without the directory by draining the node",
+        directory.describe()
+    ))
 }

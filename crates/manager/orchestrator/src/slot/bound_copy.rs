@@ -63,13 +63,16 @@ pub(crate) fn is_superseded(pass: &Pass<'_>, task: &Task) -> bool {
         .any(|v| replacing_operation(v).is_some() && uses_current_copy(task, v))
 }
 
-/// Returns the names of the task's named volumes, whether or not it is bound to them.
+/// Returns the names of the task's named volumes, whether or not it is bound to them, and of the
+/// anonymous volumes to which it is bound.
 pub(crate) fn mounted_names<'t>(
     service: &'t Service,
     task: &'t Task,
 ) -> impl Iterator<Item = String> {
     let mounts = task.spec.as_deref().into_iter().flat_map(claim::named_mounts);
-    mounts.filter_map(|mount| claim::volume_name(service, mount, task.slot))
+    let named = mounts.filter_map(|mount| claim::volume_name(service, mount, task.slot));
+    let anonymous = task.volumes.iter().filter(|binding| binding.anonymous.is_some());
+    named.chain(anonymous.map(|binding| binding.name.clone()))
 }
 
 /// Returns whether the task should run and has not terminated.

@@ -17,6 +17,7 @@ mod operations;
 mod placement;
 mod planned;
 mod property;
+mod replica;
 mod sharing;
 mod standby;
 

@@ -79,7 +79,7 @@ pub(crate) fn sharing_services<'d>(
     let stored =
         volume.bound_services.iter().filter_map(|name| state.view().by_name::<Service>(name));
     let services = stored.filter_map(|service| state.service(service.id()));
-    services.filter(|service| claim::find_mount(service, volume.name()).is_some())
+    services.filter(|service| claim::uses(service, volume))
 }
 
 /// Creates the volume for `claim` on a node, or gives an abandoned volume that node. Other volumes

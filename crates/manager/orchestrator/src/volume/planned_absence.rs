@@ -1,5 +1,6 @@
 //! The reasons for which a node that is down is expected to return with its disk. An automatic
-//! failover that would lose writes waits for such a node. See `docs/design/standby.md`.
+//! failover that would lose writes waits for such a node, and so does a replica with an anonymous
+//! volume. See `docs/design/standby.md`.
 
 use std::time::Duration;
 
@@ -50,8 +51,12 @@ pub(super) fn find(
     }
 
     // A refresh that began after the managers' restart shows that the node has survived that event.
-    let captured_at = UnixTime::from(volume.standby.as_ref()?.captured_at?);
-    let restarted_at = majority_start_time(pass).filter(|time| *time > captured_at)?;
+    // So does a change of an anonymous volume, which follows a report.
+    let seen_at = match &volume.anonymous {
+        Some(_) => volume.meta.as_ref()?.updated_at?,
+        None => volume.standby.as_ref()?.captured_at?,
+    };
+    let restarted_at = majority_start_time(pass).filter(|time| *time > UnixTime::from(seen_at))?;
     let deadline = timeout_start(pass, restarted_at) + BOOT_TIMEOUT;
     if deadline <= pass.now {
         return None;

@@ -17,7 +17,7 @@ use swarm_api::{
 use swarm_scheduler::matches_placement;
 
 use super::retry::resume_deadline;
-use super::{hostname, unavailable_reason};
+use super::{anonymous, hostname, unavailable_reason};
 use crate::pass::Pass;
 use crate::slot::bound_copy::{is_live, mounted_names, next_node, replacing_operation};
 use crate::slot::siblings;
@@ -121,8 +121,8 @@ pub(super) fn waiting_message(volume: &Volume, operation: &VolumeOperation) -> S
 /// Returns a pending message if the task could be assigned to a copy that is fenced, which means
 /// that an operation is finalizing and needs it to stay unused.
 pub(crate) fn fence_reason(pass: &Pass<'_>, service: &Service, task: &Task) -> Option<String> {
-    for name in mounted_names(service, task) {
-        let Some(volume) = pass.volume_by_name(&name) else { continue };
+    let named = mounted_names(service, task).filter_map(|name| pass.volume_by_name(&name));
+    for volume in named.chain(anonymous::of_replica(pass, task)) {
         let Some(operation) = &volume.operation else { continue };
 
         // A global task that is preassigned to another node never mounts the fenced copy.

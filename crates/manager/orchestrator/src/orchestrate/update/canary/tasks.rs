@@ -11,6 +11,7 @@ use crate::slot::readiness::take_over_requirements;
 use crate::slot::serving::{SlotAvailability, task_availability};
 use crate::slot::up_to_date::matches_spec;
 use crate::slot::{Slot, replicas, self_terminated, target_state};
+use crate::volume::replica;
 
 /// Returns the service's regular tasks, except those of removed slots.
 fn regular_tasks<'p>(pass: &'p Pass<'_>, service: &'p Service) -> impl Iterator<Item = &'p Task> {
@@ -78,8 +79,11 @@ pub fn release_obsolete(pass: &mut Pass<'_>, service: &Service) {
     }
 
     let regular_slots: BTreeSet<u64> = regular_tasks(pass, service).map(|task| task.slot).collect();
+    let with_volumes = replica::slots_with_volumes(pass, service);
     for task in obsolete {
-        if is_serving(pass, &task) && matches_spec(pass, service, &task) {
+        // A canary task lacks the anonymous volumes of the replica that it would replace.
+        let is_usable = is_serving(pass, &task) && !with_volumes.contains(&task.slot);
+        if is_usable && matches_spec(pass, service, &task) {
             pass.edit_task(task.id(), |task| task.canary = false);
         } else if regular_slots.contains(&task.slot) {
             pass.raise_desired_state(task.id(), TaskState::Shutdown);
