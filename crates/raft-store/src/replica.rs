@@ -132,12 +132,13 @@ impl ReplicaConfig {
         let stickiness = Timeouts::leader_stickiness(self.election_range.0);
         let config = Config {
             cluster_name: "swarm".into(),
-            // `ElectionTimer` triggers heartbeats and elections, so openraft's timer is disabled
+            // `ElectionTimer` triggers heartbeats and elections, so openraft's timers are off
             // and the next three values have other meanings than their names suggest. They are the
             // timeout of a heartbeat RPC, the timeout of a vote RPC, and the period during which a
             // follower rejects other candidates. openraft requires them to be in strictly
             // increasing order, so the first two are set to 80% and 90% of the third.
             enable_tick: false,
+            enable_elect: false,
             heartbeat_interval: millis(stickiness * 4 / 5),
             election_timeout_min: millis(stickiness * 9 / 10),
             election_timeout_max: millis(stickiness),

@@ -1,9 +1,9 @@
 //! Raft membership changes, applied one at a time and rejected if they would lose quorum.
 //!
 //! A new member starts as a *learner*, which receives the log but does not count toward the quorum.
-//! It becomes a *voter* once it has caught up. A change of the voters takes two log entries, and
-//! between them the group is in *joint consensus*: it needs a majority of both the old and the new
-//! voters. Only the leader makes changes.
+//! It becomes a *voter* once it has caught up. If the majorities of the old and the new voters
+//! always overlap, a change takes one log entry. Otherwise it takes two, and between them the group
+//! is in *joint consensus*: it needs both majorities. Only the leader makes changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -106,31 +106,43 @@ async fn new_member_catches_up_from_snapshot() {
 async fn completes_abandoned_joint_consensus() {
     let cluster = TestCluster::new();
     let group = cluster.start_group(1).await;
-    let joiner = cluster.open(2).await;
-    joiner.prepare_join(2).await.unwrap();
     let consensus = group[0].consensus().unwrap();
-    let nodes = BTreeMap::from([(2, (&member(2)).into())]);
-    consensus
-        .change_membership(openraft::ChangeMembers::AddNodes(nodes), FormerVoters::KeepAsLearners)
-        .await
-        .unwrap();
-    cluster.partition(2);
-    let add_voter = openraft::ChangeMembers::AddVoterIds([2].into());
-    let abandoned = consensus.change_membership(add_voter, FormerVoters::KeepAsLearners);
+
+    // One more voter would not need joint consensus.
+    let mut joiners = Vec::new();
+    for id in [2, 3] {
+        let joiner = cluster.open(id).await;
+        joiner.prepare_join(id).await.unwrap();
+        joiners.push(joiner);
+
+        let add = openraft::ChangeMembers::AddNodes(BTreeMap::from([(id, (&member(id)).into())]));
+        consensus.change_membership(add, FormerVoters::KeepAsLearners).await.unwrap();
+        cluster.partition(id);
+    }
+
+    let add_voters = openraft::ChangeMembers::AddVoterIds([2, 3].into());
+    let abandoned = consensus.change_membership(add_voters, FormerVoters::KeepAsLearners);
     tokio::time::timeout(Duration::from_millis(200), abandoned).await.unwrap_err();
     assert!(consensus.is_joint_leader(), "group should be in joint consensus");
-    let has_unreachable = async || group[0].members().iter().any(|m| !m.reachable);
-    wait_until("the member is unreachable", has_unreachable).await;
+
+    let are_unreachable = async || group[0].members().iter().filter(|m| !m.reachable).count() == 2;
+    wait_until("the members are unreachable", are_unreachable).await;
     let error = consensus.no_quorum_error().to_string();
-    assert!(error.contains("1 of 2 managers are reachable, 2 required"), "{error}");
-    assert!(error.ends_with("unreachable: m2"), "{error}");
+    assert!(error.contains("1 of 3 managers are reachable, 2 required"), "{error}");
+    assert!(error.ends_with("unreachable: m2, m3"), "{error}");
+
     cluster.heal(2);
+    cluster.heal(3);
     wait_until("joint consensus completes", async || !consensus.is_joint_leader()).await;
     assert!(group[0].members().iter().all(|m| m.is_voter));
     write_secret(&group[0], "after").await.unwrap();
-    wait_until("the write is replicated", async || has_secret(&joiner, "after")).await;
-    cluster.stop(&joiner).await;
-    cluster.stop(&group[0]).await;
+    for joiner in &joiners {
+        wait_until("the write is replicated", async || has_secret(joiner, "after")).await;
+    }
+
+    for replica in joiners.iter().chain(&group) {
+        cluster.stop(replica).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
