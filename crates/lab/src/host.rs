@@ -168,8 +168,10 @@ pub(crate) fn cleanup(layout: &Layout, host: &str) -> Result<(), LabError> {
 pub(crate) fn nsenter_command(layout: &Layout, host: &str) -> Command {
     let mut command = Command::new("nsenter");
     command.args(NAMESPACES.map(|kind| pin_argument(layout, host, kind))).arg("--");
-    // Lab hosts share /etc with the machine, whose daemon configuration does not apply to them.
+    // Lab hosts share /etc and /var with the machine, whose daemon configuration and state are not
+    // theirs. `cluster recover` would otherwise replace the machine's state.
     command.env("SWARMD_CONFIG", layout.config_path(host));
+    command.env("SWARMD_STATE_DIR", layout.state_dir(host));
     command
 }
 

@@ -41,7 +41,7 @@ pub struct Args {
     #[arg(default_missing_value = "/etc/docker/daemon.json")]
     pub import_docker_config: Option<PathBuf>,
     /// Directory for persistent state (identity, store, images, containers, volumes)
-    #[arg(long, default_value = "/var/lib/swarmd", value_name = "DIR")]
+    #[arg(long, env = "SWARMD_STATE_DIR", default_value = "/var/lib/swarmd", value_name = "DIR")]
     pub state_dir: PathBuf,
     /// Directory for runtime state (sockets, namespaces)
     #[arg(long, default_value = "/run/swarmd", value_name = "DIR")]
