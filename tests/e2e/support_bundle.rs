@@ -31,7 +31,7 @@ share=volume-opt=type=cifs,volume-opt=device=//user:sentinel-device@127.0.0.1/sh
 create --name cifs --mount dst=/v,$share,volume-opt=o=password=sentinel-volume busybox true
 swarmctl run -d --stop-signal KILL -e TOKEN=sentinel-run busybox sh -c 'sleep 1000 # sentinel-arg'
 echo sentinel-backup > password
-swarmctl backup-target create --skip-check --password-file password local "$PWD/backups"
+swarmctl backup-target create --skip-check --cluster-snapshots=false --password-file password local "$PWD/backups"
 swarmctl client create --role admin admin
 swarmctl client create --role viewer viewer
 for name in admin viewer; do swarmctl context import $name $name.dockercontext; done

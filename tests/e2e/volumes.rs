@@ -4,6 +4,7 @@ mod backups;
 mod database;
 mod effects;
 mod moves;
+mod pgbench;
 mod placement;
 mod planned;
 pub mod recipes;

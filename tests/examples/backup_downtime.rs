@@ -21,7 +21,17 @@ fn main() {
     let target = cluster.lab().dir().join("target");
     std::fs::create_dir(&target).unwrap();
     cluster
-        .ctl("m1", &["backup-target", "create", "--local", "disk", target.to_str().unwrap()])
+        .ctl(
+            "m1",
+            &[
+                "backup-target",
+                "create",
+                "--local",
+                "--cluster-snapshots=false",
+                "disk",
+                target.to_str().unwrap(),
+            ],
+        )
         .ok();
     let data = create_service(&cluster);
 

@@ -26,7 +26,12 @@ fn main() {
     let scratch = cluster.lab().dir().join("scratch");
     std::fs::create_dir_all(scratch.join("target")).unwrap();
     let target = scratch.join("target").display().to_string();
-    cluster.ctl("m1", &["backup-target", "create", "--local", "disk", &target]).ok();
+    cluster
+        .ctl(
+            "m1",
+            &["backup-target", "create", "--local", "--cluster-snapshots=false", "disk", &target],
+        )
+        .ok();
     for (name, label, files) in
         [("large", "2 GB", LARGE_FILES), ("small", "200,000 files", SMALL_FILES)]
     {

@@ -23,11 +23,11 @@ root=$work/root
 mkdir -p "$root/bin" "$root/tmp" "$root/data" "$root/var/run/postgresql" "$root/usr/share/postgresql"
 mkdir -p "$root/var/lib/postgresql/data"
 install -m 0755 "$busybox" "$root/bin/busybox"
-for applet in sh cat mv rm sed; do ln -s busybox "$root/bin/$applet"; done
+for applet in sh cat find mv rm sed; do ln -s busybox "$root/bin/$applet"; done
 base_etc "$root"
 echo 'postgres:x:999:999::/data:/bin/sh' >>"$root/etc/passwd"
 
-for binary in postgres initdb psql pg_amcheck pg_basebackup pg_isready; do
+for binary in postgres initdb psql pg_amcheck pg_basebackup pg_isready pgbench; do
     copy_binary / "${bin_dir#/}/$binary" "$root"
 done
 libraries=${bin_dir%/bin}/lib

@@ -27,12 +27,6 @@ pub fn databases() -> PathBuf {
     build_archive("databases", "tests/images/databases.sh")
 }
 
-/// Returns the path of the archive of `mongodb:test`, and builds it if necessary.
-pub fn mongodb() -> PathBuf {
-    crate::find_tool("mongodb/bin/mongod");
-    build_archive("mongodb", "tests/images/mongodb.sh")
-}
-
 /// Returns the path of the archive of `etcd:test`, and builds it if necessary.
 pub fn etcd() -> PathBuf {
     crate::find_tool("etcd/usr/bin/etcd");
@@ -64,13 +58,15 @@ fn build_archive(name: &str, script: &str) -> PathBuf {
     let dir = workspace().join("target").join("images");
     std::fs::create_dir_all(&dir).expect("failed to create target/images");
     let archive = dir.join(format!("{name}.tar"));
-    if archive.exists() {
+    let script = workspace().join(script);
+    let modified = |path: &Path| path.metadata().and_then(|metadata| metadata.modified()).ok();
+    if modified(&archive) >= modified(&script) {
         return archive;
     }
 
     // Several test processes may build the archive concurrently; the last rename wins.
     let temp_path = dir.join(format!("{name}.{}.tar", std::process::id()));
-    Outcome::run(Command::new("sh").arg(workspace().join(script)).arg(&temp_path)).ok();
+    Outcome::run(Command::new("sh").arg(&script).arg(&temp_path)).ok();
     std::fs::rename(&temp_path, &archive).expect("failed to rename image archive");
     archive
 }

@@ -54,6 +54,11 @@ impl S3Server {
         }
     }
 
+    /// Makes the bucket keep the versions of its objects.
+    pub fn enable_versioning(&self) {
+        Outcome::run(rclone().args(["backend", "versioning", &remote(), "Enabled"])).ok();
+    }
+
     /// Returns the URL of a prefix in the bucket, in restic's syntax.
     pub fn url(&self, prefix: &str) -> String {
         format!("s3:http://{ADDRESS}:8333/{BUCKET}/{prefix}")
@@ -61,10 +66,18 @@ impl S3Server {
 }
 
 fn create_bucket() -> Result<(), String> {
-    let remote = format!(":s3,provider=Other,env_auth,endpoint='http://{ADDRESS}:8333':{BUCKET}");
+    let outcome = Outcome::run(rclone().args(["copy", "/etc/passwd", &remote()]));
+    if outcome.code == Some(0) { Ok(()) } else { Err(outcome.stderr) }
+}
+
+fn rclone() -> Command {
     let mut rclone = Command::new(find_tool("rclone"));
     rclone.env_clear().envs(S3Server::CREDENTIALS);
     rclone.args(["--config=", "--retries=1", "--low-level-retries=1", "--timeout=10s"]);
-    let outcome = Outcome::run(rclone.args(["copy", "/etc/passwd", &remote]));
-    if outcome.code == Some(0) { Ok(()) } else { Err(outcome.stderr) }
+    rclone
+}
+
+/// Returns the bucket in rclone's syntax.
+fn remote() -> String {
+    format!(":s3,provider=Other,env_auth,endpoint='http://{ADDRESS}:8333':{BUCKET}")
 }

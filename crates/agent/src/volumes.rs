@@ -5,6 +5,7 @@
 //! - `operation`: the steps that operations share; `destination` and `source`: the two sides of a
 //!   move; `backup`; `restore`; `command`: the shell commands of both; `trial`: containers on
 //!   restored data.
+//! - `ownership`: ends a backup when its volume may be on another node.
 //! - `standby`: the two sides of a standby refresh, and failover.
 //! - `service`: the `VolumeData` service; `relay`: the data path of a move.
 //! - `report`: reports to the managers; `inventory`: the node's named volumes and their sizes.
@@ -19,6 +20,7 @@ mod context;
 mod destination;
 mod inventory;
 mod operation;
+mod ownership;
 mod plan;
 mod predecessor;
 mod recent_nodes;
@@ -55,7 +57,7 @@ pub struct Volumes {
 
 impl Volumes {
     pub(crate) fn new(config: VolumesConfig, session: watch::Receiver<SessionState>) -> Self {
-        Self { context: Arc::new(Context::new(config)), session }
+        Self { context: Arc::new(Context::new(config, session.clone())), session }
     }
 
     /// Executes the assignments and sends reports until canceled.

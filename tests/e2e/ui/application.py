@@ -106,6 +106,8 @@ def restore_backup(page, site, directory):
     dialog = page.get_by_role("dialog")
     for label, value in (("Name", "nas"), ("Location", directory), ("Password", "correct horse")):
         dialog.get_by_label(re.compile(f"^{label}")).fill(value)
+    dialog.get_by_role("button", name="Add target", exact=True).click()
+    expect(dialog.get_by_role("alert")).to_contain_text("own disk")
     dialog.get_by_label("own disk").check()
     check_accessibility(page)
     submit_dialog(page, "Add target", "Added backup target nas")
@@ -122,6 +124,11 @@ def restore_backup(page, site, directory):
     expect(page.locator(".properties")).to_contain_text("Restored")
     wait_for_site(page, site)
     assert visit() == 2
+
+    click(page, "Restore…")
+    dialog.get_by_label(re.compile("^New volume")).fill("rescue")
+    submit_dialog(page, "Restore", "Restoring rescue")
+    expect(page.get_by_role("heading", name="rescue", exact=True)).to_be_visible()
 
 
 def wait_for_site(page, site):

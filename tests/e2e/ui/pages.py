@@ -127,6 +127,8 @@ def check_denied(page, node_id):
         "/secrets/remove?name=api_token": {},
         "/configs/create": {"name": "other", "data": "00"},
         "/backups/targets/create": {"name": "other", "url": "/mnt", "password": "other"},
+        "/backups/targets/update": {"name": "nas", "url": "/mnt"},
+        "/backups/targets/remove?name=nas": {},
         "/backups/restore": {"volume": "scratch", "target": "nas"},
         "/backups/create": {"volume": "scratch"},
         f"/volumes/remove?name=scratch&node={node_id}": {},

@@ -27,7 +27,9 @@ impl Fixture {
         // The hosts reach the S3 server through a route on the lab's subnet.
         let fixture = Self { cluster: Cluster::on_lan(1, workers), dir };
         std::fs::create_dir(fixture.path("target")).unwrap();
-        fixture.create_target("disk", &fixture.path("target"), "correct").ok();
+        fixture
+            .create_target("--cluster-snapshots=false disk", &fixture.path("target"), "correct")
+            .ok();
         fixture
     }
 
@@ -115,6 +117,7 @@ fn dump_keeps_the_task_running(fixture: &Fixture) {
         "no database",
     );
     let problems = wait_output(cluster, "doctor", "no database");
+    assert!(problems.contains("'swarmctl volume backup create dumped'"), "{problems}");
     assert!(problems.contains("none of its dumps has been loaded"), "{problems}");
     fixture.ctl("volume backup create dumped");
     support::eventually("the first backup is deleted", || {
@@ -156,7 +159,7 @@ fn dump_is_loaded_and_checked(fixture: &Fixture) {
     assert_fails(cluster, "volume verify app_data", "health");
     assert!(last_backup().ends_with("(dump not verified)"));
     let ids = fixture.ctl("volume backup ls -q app_data");
-    assert_eq!(ids.lines().count(), 2, "retention should keep the verified backup");
+    assert_eq!(ids.lines().count(), 3, "retention should keep the verified and the loaded backup");
 }
 
 fn incomplete_backups_displace_nothing(fixture: &Fixture) {
@@ -201,6 +204,9 @@ fn failures_leave_the_volume_intact(fixture: &Fixture) {
     assert!(error.contains("No such file"), "{error}");
     fixture.create_target("--skip-check gone", &fixture.path("unmounted"), "correct").ok();
     assert_fails(cluster, "volume backup create safe --target gone", "unmounted");
+    let empty = fixture.path("empty");
+    std::fs::create_dir(&empty).unwrap();
+    assert_fails(cluster, &format!("backup-target create share {empty}"), "own disk");
     fixture.ctl(&format!("backup-target create --skip-check share {target}"));
     assert_fails(
         cluster,
@@ -328,7 +334,11 @@ fn cluster_and_volumes_are_recovered_from_s3() {
     assert_fails(&fixture.cluster, "volume backup create db --target offline", "unreachable");
 
     s3.connect(&fixture.cluster);
-    fixture.create_target("--cluster-snapshots s3", &s3.url("cluster"), "correct").ok();
+    let error = fixture.create_target("s3", &s3.url("cluster"), "correct").failure();
+    assert!(error.contains("has no versioning"), "{error}");
+    fixture
+        .create_target("--allow-unversioned --cluster-snapshots s3", &s3.url("cluster"), "correct")
+        .ok();
     deploy_shop(&fixture);
     fixture.ctl("volume backup create shop_data");
     fixture.ctl("volume backup create db --target s3");
@@ -370,6 +380,10 @@ fn cluster_and_volumes_are_recovered_from_s3() {
     assert_eq!(exec(&cluster, "shop_db", "cat /data/rows"), "s3cret\nrow");
     let backups = cluster.shell("m1", "swarmctl volume backup ls --target s3 db 2>&1").ok();
     assert!(backups.contains("other cluster") && backups.contains("never expire"), "{backups}");
+
+    s3.enable_versioning();
+    let create = format!("swarmctl backup-target create versioned {}", s3.url("versioned"));
+    Outcome::run(cluster.shell_command("m1", &create).envs(S3Server::CREDENTIALS)).ok();
 }
 
 fn deploy_shop(fixture: &Fixture) {
@@ -389,11 +403,10 @@ fn recover(s3: &S3Server, password_file: &str) -> (Cluster, String) {
     s3.connect(&cluster);
     cluster.lab().stop("m1").expect("failed to stop daemon");
 
-    let (state, address) = (cluster.state_dir("m1"), cluster.address("m1"));
+    let address = cluster.address("m1");
     let line = format!(
         "swarmctl cluster recover --yes --from {url} --password-file {password_file} \
-         --advertise-addr {address} --listen-addr {address}:2377 --state-dir {} --hostname m1",
-        state.display()
+         --advertise-addr {address} --listen-addr {address}:2377"
     );
     let output = Outcome::run(cluster.shell_command("m1", &line).envs(S3Server::CREDENTIALS)).ok();
 

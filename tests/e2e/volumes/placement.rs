@@ -25,7 +25,9 @@ fn task_waits_for_its_volume_until_it_is_abandoned() {
     }
     assert_eq!(cluster.task_hosts("m1", "db"), ["w1"], "only the unreachable task should remain");
 
-    cluster.ctl("m1", &["volume", "abandon", "--yes", "db"]).ok();
+    assert_fails(&cluster, "volume abandon --yes --force db", "may still be serving");
+    wait_output(&cluster, "doctor", "'swarmctl volume abandon --node-is-off db'");
+    cluster.ctl("m1", &["volume", "abandon", "--yes", "--node-is-off", "db"]).ok();
     wait_on(&cluster, "db", "m1");
     assert_eq!(exec(&cluster, "db", "ls /data; echo new > /data/file"), "");
 

@@ -63,7 +63,10 @@ fn planned_events_lose_no_rows() {
 fn back_up(fixture: &Fixture, _host: &str) {
     let target = fixture.shared.path().join("target");
     fs::create_dir(&target).unwrap();
-    fixture.ctl(&format!("backup-target create --local disk {}", target.display()));
+    fixture.ctl(&format!(
+        "backup-target create --local --cluster-snapshots=false disk {}",
+        target.display()
+    ));
 
     for database in DATABASES {
         fixture.ctl(&format!("volume backup create {database} --target disk"));

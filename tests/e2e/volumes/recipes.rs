@@ -9,7 +9,7 @@ mod etcd;
 use std::time::Duration;
 
 use serde_json::json;
-use support::{Cluster, databases, eventually_within, mongodb, workspace};
+use support::{Cluster, databases, eventually_within, workspace};
 use tempfile::TempDir;
 
 use super::exec;
@@ -34,7 +34,7 @@ struct Database {
     list: &'static str,
 }
 
-const DATABASES: [Database; 5] = [
+const DATABASES: [Database; 4] = [
     Database {
         name: "PostgreSQL",
         image: "databases:test",
@@ -58,14 +58,6 @@ const DATABASES: [Database; 5] = [
         list: "mariadb -u root -psecret -Ne 'SELECT i FROM test.t ORDER BY i'",
     },
     Database {
-        name: "MongoDB",
-        image: "mongodb:test",
-        path: "/data/db",
-        start: "exec mongod --quiet",
-        append: "echo \"{\\\"_id\\\": $i}\" | mongoimport --quiet -d test -c t",
-        list: "mongoexport --quiet -d test -c t --type csv --noHeaderLine -f _id --sort '{_id: 1}'",
-    },
-    Database {
         name: "Redis",
         image: "databases:test",
         path: "/data",
@@ -87,15 +79,18 @@ const DATABASES: [Database; 5] = [
 ];
 
 #[test]
-#[ignore = "needs root, databases, mongodb, postgresql"]
+#[ignore = "needs root, databases, postgresql"]
 fn documented_recipes_restore_a_consistent_database() {
     let cluster = Cluster::new(1, 0);
     let target = TempDir::new_in("/var/tmp").unwrap();
     let url = target.path().display().to_string();
-    for archive in [databases(), mongodb()] {
-        cluster.ctl("m1", &["image", "load", "-q", "-i", &archive.display().to_string()]).ok();
-    }
-    cluster.ctl("m1", &["backup-target", "create", "--local", "disk", &url]).ok();
+    cluster.ctl("m1", &["image", "load", "-q", "-i", &databases().display().to_string()]).ok();
+    cluster
+        .ctl(
+            "m1",
+            &["backup-target", "create", "--local", "--cluster-snapshots=false", "disk", &url],
+        )
+        .ok();
 
     for (index, database) in DATABASES.iter().enumerate() {
         let stack = format!("db{index}");

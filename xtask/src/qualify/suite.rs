@@ -164,7 +164,7 @@ fn run_differential(release: &Release, _: u64) -> Result<()> {
 }
 
 fn run_recipes(release: &Release, _: u64) -> Result<()> {
-    run_tests(release, "volumes::recipes::", &["databases", "etcd", "mongodb", "postgresql"])
+    run_tests(release, "volumes::recipes::", &["databases", "etcd", "postgresql"])
 }
 
 fn run_standby(release: &Release, _: u64) -> Result<()> {

@@ -24,7 +24,7 @@ use crate::workspace;
 /// Docker Engine 28 is only in Debian testing, which will drop it. The databases take minutes to
 /// test, three tools serve the package repositories, Wine needs a cross-compiled client, and the
 /// others serve comparisons.
-pub const QUALIFICATION_ONLY: [&str; 11] = [
+pub const QUALIFICATION_ONLY: [&str; 10] = [
     "apt-ftparchive",
     "createrepo_c",
     "databases",
@@ -32,7 +32,6 @@ pub const QUALIFICATION_ONLY: [&str; 11] = [
     "docker-engine",
     "etcd",
     "keepalived",
-    "mongodb",
     "proxy-peers",
     "rsync",
     "wine",
@@ -142,7 +141,6 @@ const TOOLS: &[Tool] = &[
     tree("knot", &[Debian("bookworm", KNOT_PACKAGES)]),
     files("lychee", &[Conda(&["lychee=0.23.0=0"])], &[("bin/lychee", "lychee")]),
     files("mdbook", &[Conda(&["mdbook=0.5.2=0"])], &[("bin/mdbook", "mdbook")]),
-    tree("mongodb", &[Conda(MONGODB_PACKAGES)]),
     tree(
         "oci-schema",
         &[
@@ -223,24 +221,6 @@ const NODE_PACKAGES: &[&str] = &[
     "libsqlite=3.54.1=0",
     "libstdcxx=16.2.0=7",
     "libuv=1.52.1=1",
-    "libzlib=1.3.2=3",
-    "openssl=3.6.5=0",
-    "zstd=1.5.7=7",
-];
-
-/// MongoDB, its tools and their libraries.
-const MONGODB_PACKAGES: &[&str] = &[
-    "mongodb=8.0.23=0",
-    "mongo-tools=100.13.0=0",
-    "icu=78.3=2",
-    "keyutils=1.6.3=1",
-    "krb5=1.22.2=2",
-    "libcurl=8.23.0=0",
-    "libgcc=16.2.0=7",
-    "libnghttp2=1.68.1=1",
-    "libpsl=0.23.1=1",
-    "libssh2=1.11.1=1",
-    "libstdcxx=16.2.0=7",
     "libzlib=1.3.2=3",
     "openssl=3.6.5=0",
     "zstd=1.5.7=7",

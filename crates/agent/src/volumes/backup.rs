@@ -10,13 +10,16 @@ use swarm_api::{BackupConsistency, VolumeStage};
 use swarm_engine::volume::ScratchDir;
 use swarm_engine::{ContainerState, ExecSpec, MountKind};
 use swarm_spec::volume::command_scope;
-use swarm_volume::job::{Command, ErrorKind, Event, Expected, Job, JobError, Repository, Rounds};
+use swarm_volume::job::{
+    Command, ErrorKind, Event, Expected, Job, JobError, Protected, Repository, Rounds,
+};
 use swarm_volume::worker::Worker;
 use tokio::time::timeout;
 
 use super::command::{self, CommandError};
 use super::context::RepositoryAccess;
 use super::operation::{Operation, failure, ignore_progress};
+use super::ownership::while_owner;
 use super::plan::current_copy;
 use super::repository::{to_backup, to_job_retention};
 use crate::task_label::task_id_of;
@@ -44,6 +47,11 @@ enum Source {
 /// tasks were stopped for the backup, returns a future that prunes, for the caller to run after the
 /// operation, so that pruning does not delay their restart.
 pub async fn run(operation: &Operation) -> Result<Option<BoxFuture<'static, ()>>, JobError> {
+    let result = while_owner(&operation.context, operation.volume.id(), back_up(operation)).await;
+    result.map_err(failure)?
+}
+
+async fn back_up(operation: &Operation) -> Result<Option<BoxFuture<'static, ()>>, JobError> {
     let dir = operation.current_data_dir().await?;
     let (mut repository, access) = operation.open_repository().await?;
     if operation.spec.new_repository {
@@ -145,8 +153,15 @@ async fn prune_after_operation(
     access: RepositoryAccess,
     mut warnings: Vec<String>,
 ) {
-    let result = match timeout(PRUNE_TIMEOUT, prune(&operation, repository)).await {
-        Ok(result) => result,
+    let pruned =
+        while_owner(&operation.context, operation.volume.id(), prune(&operation, repository));
+    let result = match timeout(PRUNE_TIMEOUT, pruned).await {
+        Ok(Ok(result)) => result,
+        // The next backup prunes, on whichever node has the volume then.
+        Ok(Err(reason)) => {
+            tracing::info!(volume = operation.name(), %reason, "stopped deleting old backups");
+            return;
+        }
         Err(_) => Ok(Some("timed out deleting old backups".to_owned())),
     };
     drop(access);
@@ -296,11 +311,15 @@ pub async fn clone_paused(
 /// returned as a warning, unless it means that the new backup may be damaged.
 async fn prune(operation: &Operation, repository: Repository) -> Result<Option<String>, JobError> {
     let retention = operation.spec.retention.map(to_job_retention);
-    // Every dump since that one may be truncated without any sign of it.
-    let protected_id = Some(operation.volume.loaded_backup_id.clone()).filter(|id| !id.is_empty());
+    // Every later backup may be corrupt, and every later dump truncated, without any sign of it.
+    let non_empty = |id: &String| Some(id.clone()).filter(|id| !id.is_empty());
+    let protected = Protected {
+        verified_id: non_empty(&operation.volume.verified_backup_id),
+        loaded_id: non_empty(&operation.volume.loaded_backup_id),
+    };
 
     let now = (operation.context.retention_time)();
-    let job = Job::Forget { repository, retention, protected_id, now };
+    let job = Job::Forget { repository, retention, protected, now };
     match operation.run_without_progress(&job).await {
         Ok(()) => Ok(None),
         Err(error) if error.kind == ErrorKind::Corrupt => Err(error),

@@ -107,7 +107,7 @@ async fn check(context: &Context, binding: &VolumeBinding) -> Option<Wait> {
             Wait::Activation
         }
         EngineError::WrongCopy(_) if volume.is_some() => Wait::Blocked(format!(
-            "volume {name} is missing on this node: run 'swarmctl volume restore {name}' or \
+            "volume {name} is missing on this node: restore a backup if it has one, or run \
              'swarmctl volume abandon {name}'"
         )),
         error => Wait::Blocked(format!("waiting for volume {name}: {error}")),

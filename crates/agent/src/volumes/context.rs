@@ -14,6 +14,7 @@ use tokio::sync::{Notify, OwnedMutexGuard, OwnedSemaphorePermit, Semaphore, watc
 
 use super::report::Reports;
 use crate::assignment::Assignments;
+use crate::session_state::SessionState;
 
 /// Maximum number of incoming moves that copy their initial data concurrently.
 const MAX_TRANSFERS: usize = 4;
@@ -59,6 +60,7 @@ pub struct Context {
     pub retention_time: fn() -> SystemTime,
     pub state_dir: PathBuf,
     pub assignments: watch::Receiver<Option<Arc<Assignments>>>,
+    pub session: watch::Receiver<SessionState>,
     pub reports: Reports,
     /// Errors of the last reconciliation.
     pub errors: watch::Sender<OrchestratorErrors>,
@@ -76,7 +78,7 @@ pub struct Context {
 }
 
 impl Context {
-    pub fn new(config: VolumesConfig) -> Self {
+    pub fn new(config: VolumesConfig, session: watch::Receiver<SessionState>) -> Self {
         let VolumesConfig {
             node_id,
             engine,
@@ -94,6 +96,7 @@ impl Context {
             retention_time,
             state_dir,
             assignments,
+            session,
             reports: Reports::default(),
             errors: watch::Sender::default(),
             operation_ended: watch::Sender::default(),

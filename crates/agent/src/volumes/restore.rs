@@ -119,7 +119,7 @@ async fn run_trial(
     args: Option<Vec<String>>,
 ) -> Result<TrialEnd, JobError> {
     let service = &operation.spec.service;
-    let Ok(Some(task)) = timeout(TASK_TIMEOUT, wait_for_task(operation)).await else {
+    let Ok(Some((task, volume))) = timeout(TASK_TIMEOUT, wait_for_task(operation)).await else {
         return Err(failure(format!(
             "service {service} has no task on this node whose image could use the restored data: \
              check that it has a replica that can run"
@@ -130,7 +130,7 @@ async fn run_trial(
         return Err(failure(command::unauthorized("restore", &task.full_name())));
     }
 
-    let trial = Trial { task, volume: operation.name().to_owned(), dir: dir.to_owned(), args };
+    let trial = Trial { task, volume, dir: dir.to_owned(), args };
     match timeout(TRIAL_TIMEOUT, trials.run(trial)).await {
         Ok(Ok(end)) => Ok(end),
         Ok(Err(error)) => Err(failure(format!("failed to run service {service}: {error}"))),
@@ -138,19 +138,21 @@ async fn run_trial(
     }
 }
 
-/// Returns a task of the policy's service that is bound to the volume. For a restore, that is
-/// usually the one that waits for the new copy.
-async fn wait_for_task(operation: &Operation) -> Option<Arc<Task>> {
+/// Returns a task of the policy's service, and the name of the volume that the restored data stands
+/// in for. That is the operation's volume, and the task usually waits for its new copy. In a restore
+/// into a volume without a policy, it is the volume that was backed up.
+async fn wait_for_task(operation: &Operation) -> Option<(Arc<Task>, String)> {
     let mut assignments = operation.context.assignments.clone();
     loop {
         let live = operation.context.live_assignments().unwrap_or_default();
-        let candidates = live.tasks.values().filter(|task| {
-            task.should_run()
-                && task.service_name() == operation.spec.service
-                && task.volumes.iter().any(|binding| binding.volume_id == operation.volume.id)
-        });
-        if let Some(task) = candidates.max_by_key(|task| task.spec_version) {
-            return Some(task.clone());
+        let mut tasks: Vec<&Arc<Task>> = live.tasks.values().collect();
+        tasks.retain(|task| task.should_run() && task.service_name() == operation.spec.service);
+
+        for name in [operation.name(), &operation.spec.source_volume] {
+            let users = tasks.iter().filter(|task| task.volumes.iter().any(|b| b.name == name));
+            if let Some(task) = users.max_by_key(|task| task.spec_version) {
+                return Some((Arc::clone(task), name.to_owned()));
+            }
         }
         assignments.changed().await.ok()?;
     }

@@ -38,7 +38,8 @@ pub enum Job {
     /// ready, and starts at [`Command::Finalize`].
     Reflink { source: PathBuf, destination: PathBuf },
     /// Creates the repository if it does not exist and is not [`Expected`] to, and removes stale
-    /// locks. No other job of this node may be writing to the repository.
+    /// locks, including all of [`Repository::owner`]. No other job of that cluster may be writing
+    /// to the repository.
     Prepare { repository: Repository },
     /// Creates a snapshot of `source` in an existing repository. [`Job::Forget`] should follow.
     Backup {
@@ -57,9 +58,7 @@ pub enum Job {
         repository: Repository,
         /// If set, also deletes the snapshots that it does not keep, and all unused data.
         retention: Option<Retention>,
-        /// ID of a snapshot that is kept in addition. If it is missing and the newest one is a dump,
-        /// the job fails.
-        protected_id: Option<String>,
+        protected: Protected,
         /// The time by which snapshots expire. Those with a later date are kept and not counted.
         now: SystemTime,
     },
@@ -177,6 +176,16 @@ pub struct Retention {
     pub min_age_seconds: u64,
 }
 
+/// The snapshots that are kept in addition to those of the [`Retention`].
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct Protected {
+    /// ID of the last snapshot that has passed a verification.
+    pub verified_id: Option<String>,
+    /// ID of the last snapshot whose dump was loaded. If it is missing and the newest snapshot is a
+    /// dump, nothing is deleted.
+    pub loaded_id: Option<String>,
+}
+
 /// A snapshot in a repository.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Snapshot {
@@ -253,6 +262,8 @@ pub enum ErrorKind {
     /// The S3 server or the directory is unavailable, or rejects the credentials.
     Unreachable,
     WrongPassword,
+    /// Another cluster or a user's restic has locked the repository.
+    Locked,
     /// The repository or the snapshot does not exist.
     NotFound,
     /// Stored or received data is invalid.

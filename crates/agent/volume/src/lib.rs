@@ -14,3 +14,5 @@ pub mod copy;
 pub mod job;
 pub mod process;
 pub mod worker;
+
+pub use backup::share;

@@ -204,9 +204,8 @@ fn run(job: Job, control: &Control) -> Result<Vec<Snapshot>, JobError> {
             let options = backup::CreateOptions { hostname, consistency, rounds, accept_shrink };
             Ok(vec![backup::create(&repository, &options, control)?])
         }
-        Job::Forget { repository, retention, protected_id, now } => {
-            backup::forget(&repository, retention, protected_id.as_deref(), now)
-                .map(|()| Vec::new())
+        Job::Forget { repository, retention, protected, now } => {
+            backup::forget(&repository, retention, &protected, now).map(|()| Vec::new())
         }
         Job::List { repository } => backup::list(&repository),
         Job::Restore { repository, snapshot, destination: _, min_free_bytes } => {

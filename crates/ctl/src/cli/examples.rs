@@ -153,7 +153,7 @@ pub const EXAMPLES: &[(&str, &[&str])] = &[
     (
         "backup-target create",
         &[
-            "swarmctl backup-target create --cluster-snapshots offsite s3:s3.example.com/backups",
+            "swarmctl backup-target create offsite s3:s3.example.com/backups",
             "swarmctl backup-target create --password-file password.txt nas /mnt/backups",
         ],
     ),

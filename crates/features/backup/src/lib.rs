@@ -16,8 +16,10 @@ mod repository;
 mod repository_client;
 mod restore;
 mod rpc;
+mod s3;
 mod schedule;
 mod snapshot_upload;
+mod storage;
 mod target;
 #[cfg(test)]
 mod tests;
@@ -26,8 +28,8 @@ mod volume_names;
 
 pub use feature::Backup;
 pub use reader::BackupReader;
-pub use repository_client::{ProcessClient, RepositoryError};
-pub use snapshot_upload::RepositoryClient;
+pub use repository_client::{ProcessClient, RepositoryClient, RepositoryError};
+pub use storage::StorageKind;
 
 /// The error of a [`BackupReader`] or [`RepositoryClient`]. Its message is shown to the user.
 pub type AccessError = Box<dyn std::error::Error + Send + Sync>;

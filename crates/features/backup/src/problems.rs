@@ -2,11 +2,13 @@
 
 use swarm_api::object::Stored;
 use swarm_api::time::UnixTime;
-use swarm_api::{EventType, Volume, VolumeOperationKind, duration};
+use swarm_api::{BackupTarget, EventType, Volume, VolumeOperationKind, duration};
 use swarm_control::volume::health::{self, Health};
 use swarm_control::volume::problems::VOLUME_UNAVAILABLE;
 use swarm_problem::{Check, Kind, Object, Report, Severity};
 use swarm_raft_store::View;
+
+use crate::snapshot_upload::snapshot_targets;
 
 const SNAPSHOT_UPLOAD_FAILED: Kind = Kind::new(
     "snapshot-upload-failed",
@@ -14,28 +16,55 @@ const SNAPSHOT_UPLOAD_FAILED: Kind = Kind::new(
     "The last upload of a cluster snapshot to a backup target failed.",
 )
 .notifies(EventType::BackupFailed);
+const SNAPSHOT_RETENTION_FAILED: Kind = Kind::new(
+    "snapshot-retention-failed",
+    Severity::Warning,
+    "Old cluster snapshots in a backup target could not be deleted.",
+);
+const SNAPSHOT_UPLOADS_OFF: Kind = Kind::new(
+    "snapshot-uploads-off",
+    Severity::Note,
+    "The cluster has backup targets, but none receives its stacks and secrets.",
+);
 
 pub(crate) struct SnapshotUploads;
 
 impl Check<View> for SnapshotUploads {
     fn kinds(&self) -> &'static [Kind] {
-        &[SNAPSHOT_UPLOAD_FAILED]
+        &[SNAPSHOT_UPLOAD_FAILED, SNAPSHOT_RETENTION_FAILED, SNAPSHOT_UPLOADS_OFF]
     }
 
     fn check(&self, view: &View, _now: UnixTime, report: &mut Report) {
         let Some(cluster) = view.cluster() else { return };
         for target in &cluster.backup_targets {
-            let error = &target.snapshot_error;
-            if error.is_empty() {
-                continue;
-            }
-
-            let object = Object::named("backup target", &target.name);
-            let cause = format!("the last upload of a cluster snapshot failed: {error}");
-            let remedy =
-                "check that the managers can reach the target and that its credentials are valid";
-            report.add(&SNAPSHOT_UPLOAD_FAILED, object, cause, remedy).occurrence(&target.name);
+            check_last_upload(target, report);
         }
+
+        if let Some(first) = cluster.backup_targets.first()
+            && snapshot_targets(view).next().is_none()
+        {
+            let name = &first.name;
+            let cause = "no backup target receives the cluster's stacks and secrets";
+            let remedy = format!("run 'swarmctl backup-target update --cluster-snapshots {name}'");
+            report.add(&SNAPSHOT_UPLOADS_OFF, Object::named("backup target", name), cause, remedy);
+        }
+    }
+}
+
+fn check_last_upload(target: &BackupTarget, report: &mut Report) {
+    let BackupTarget { name, snapshot_error, retention_error, .. } = target;
+    let object = Object::named("backup target", name);
+
+    if !snapshot_error.is_empty() {
+        let cause = format!("the last upload of a cluster snapshot failed: {snapshot_error}");
+        let remedy =
+            "check that the managers can reach the target and that its credentials are valid";
+        report.add(&SNAPSHOT_UPLOAD_FAILED, object, cause, remedy).occurrence(name);
+    } else if !retention_error.is_empty() {
+        let cause = format!("failed to delete old cluster snapshots: {retention_error}");
+        let remedy =
+            format!("resolve the cause, then run 'swarmctl cluster snapshot save --target {name}'");
+        report.add(&SNAPSHOT_RETENTION_FAILED, object, cause, remedy);
     }
 }
 
@@ -59,7 +88,7 @@ const BACKUP_OVERDUE: Kind = Kind::new(
 const BACKUP_RETENTION_FAILED: Kind = Kind::new(
     "backup-retention-failed",
     Severity::Warning,
-    "Old backups of a volume are damaged, or they or the lock of their repository could not be deleted.",
+    "The last backup of a volume succeeded, but an earlier one is missing or could not be deleted.",
 );
 const BACKUP_UNVERIFIED: Kind = Kind::new(
     "backup-unverified",
@@ -145,6 +174,6 @@ fn check_operation(
 }
 
 fn remedy(volume: &Volume, kind: VolumeOperationKind) -> String {
-    let verb = if kind == VolumeOperationKind::Verify { "verify" } else { "backup" };
+    let verb = if kind == VolumeOperationKind::Verify { "verify" } else { "backup create" };
     format!("resolve the cause, then run 'swarmctl volume {verb} {}'", volume.name())
 }

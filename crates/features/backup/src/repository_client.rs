@@ -1,4 +1,5 @@
-//! Access to the repositories of cluster snapshots through `swarmd-volume`.
+//! A manager's access to targets, and to the repositories of cluster snapshots through
+//! `swarmd-volume`.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -7,10 +8,45 @@ use futures::future::BoxFuture;
 use swarm_agent::volumes::repository::{to_backup, to_job_repository};
 use swarm_api::{Backup, BackupConsistency, BackupRepository};
 use swarm_spec::backup::InvalidUrl;
-use swarm_volume::job::{Job, JobError, Repository, Retention, Rounds, Snapshot};
+use swarm_volume::job::{Job, JobError, Protected, Repository, Retention, Rounds, Snapshot};
 use swarm_volume::worker::Worker;
 
-use crate::{AccessError, RepositoryClient, volume_names};
+use crate::{AccessError, StorageKind, storage, volume_names};
+
+/// Access to backup repositories, implemented by the node.
+pub trait RepositoryClient: Send + Sync {
+    /// Returns the sorted names of the volumes that have a repository in the target of `repository`.
+    fn list_volumes<'a>(
+        &'a self,
+        repository: &'a BackupRepository,
+    ) -> BoxFuture<'a, Result<Vec<String>, AccessError>>;
+
+    /// Returns the kind of storage of the target of `repository`.
+    fn examine_storage<'a>(
+        &'a self,
+        repository: &'a BackupRepository,
+    ) -> BoxFuture<'a, Result<StorageKind, AccessError>>;
+
+    /// Returns the backups, oldest first. A repository that does not exist has none.
+    fn list_backups<'a>(
+        &'a self,
+        repository: &'a BackupRepository,
+    ) -> BoxFuture<'a, Result<Vec<Backup>, RepositoryError>>;
+
+    /// Backs up `dir`, and creates the repository first if it does not exist.
+    fn back_up<'a>(
+        &'a self,
+        repository: &'a BackupRepository,
+        dir: &'a Path,
+    ) -> BoxFuture<'a, Result<Backup, AccessError>>;
+
+    /// Deletes all but the latest `keep` backups, and the last one of each of the latest `keep` days.
+    fn forget<'a>(
+        &'a self,
+        repository: &'a BackupRepository,
+        keep: u32,
+    ) -> BoxFuture<'a, Result<(), AccessError>>;
+}
 
 /// Failure of an operation on a repository.
 #[derive(Debug, thiserror::Error)]
@@ -106,6 +142,13 @@ impl RepositoryClient for ProcessClient {
         Box::pin(volume_names::list(repository))
     }
 
+    fn examine_storage<'a>(
+        &'a self,
+        repository: &'a BackupRepository,
+    ) -> BoxFuture<'a, Result<StorageKind, AccessError>> {
+        Box::pin(storage::examine(repository))
+    }
+
     fn list_backups<'a>(
         &'a self,
         repository: &'a BackupRepository,
@@ -130,9 +173,11 @@ impl RepositoryClient for ProcessClient {
         keep: u32,
     ) -> BoxFuture<'a, Result<(), AccessError>> {
         Box::pin(async move {
-            let retention = Some(Retention { last: keep, ..Retention::default() });
+            // Each change causes a snapshot, so a busy hour would displace all earlier days.
+            let retention = Some(Retention { last: keep, daily: keep, ..Retention::default() });
             let now = std::time::SystemTime::now();
-            let job = |repository| Job::Forget { repository, retention, protected_id: None, now };
+            let protected = Protected::default();
+            let job = |repository| Job::Forget { repository, retention, protected, now };
             self.run(repository, job).await?;
             Ok(())
         })

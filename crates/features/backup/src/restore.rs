@@ -1,6 +1,7 @@
 //! Restores. The backup is selected before anything is written, so a wrong password or an
 //! unreachable target changes nothing.
 
+mod dump;
 mod new_volume;
 
 use std::sync::Arc;
@@ -22,7 +23,6 @@ use swarm_raft_store::View;
 use swarm_rpc::prelude::*;
 
 use crate::BackupReader;
-use crate::volume_backup::DeclaredPolicy;
 use crate::{repository, volume_backup};
 
 /// Number of volumes that no service uses at which an operator's restores can no longer create
@@ -85,7 +85,7 @@ pub async fn restore(
 
             let mut operation = operation.clone();
             if backup.consistency() == BackupConsistency::Dump && !request.files_only {
-                add_restore_command(tx.view(), volume.name(), &request, &mut operation)?;
+                dump::add_restore_command(tx.view(), volume.name(), &mut operation)?;
             }
             if *to == source
                 && let Some(latest) = backups.last()
@@ -112,7 +112,7 @@ fn record_latest_backup(volume: &mut Volume, target: &str, latest: &Backup) {
     }
 }
 
-/// Rejects a request that would replace available data without the user's confirmation.
+/// Rejects a request that would replace available or served data without the user's confirmation.
 fn check_confirmed(
     view: &View,
     volume: &Volume,
@@ -125,50 +125,7 @@ fn check_confirmed(
             volume.hostname
         )));
     }
-    if may_still_serve(view, volume) && !request.force {
-        return Err(ApiError::Conflict(format!(
-            "node {} is down, but its task may still be serving clients from volume {}: check \
-             that it is not, and use --yes to replace the data",
-            volume.hostname,
-            volume.name()
-        )));
-    }
-    Ok(())
-}
-
-/// Returns whether a task on a node that is down was using the volume, and is not being replaced. The
-/// node may have lost only its daemon. A singleton ends with its lease.
-fn may_still_serve(view: &View, volume: &Volume) -> bool {
-    let Some(node) = view.owner_of(volume).filter(|node| node.is_down()) else { return false };
-    view.tasks_by_node(node.id()).any(|task| {
-        task.state() == TaskState::Running
-            && task.should_run()
-            && task.spec.as_deref().is_some_and(|spec| !spec.singleton)
-            && task.volumes.iter().any(|binding| binding.volume_id == volume.id)
-    })
-}
-
-/// Sets the command that loads a dump into the volume `name`. Without one, the tasks would start on
-/// files that were copied while in use, so only a restore into a spare volume may omit it.
-fn add_restore_command(
-    view: &View,
-    name: &str,
-    request: &RestoreVolumeRequest,
-    operation: &mut VolumeOperation,
-) -> Result<(), ApiError> {
-    let declared = DeclaredPolicy::of(view, name);
-    if let Some(declared) = declared.filter(|declared| !declared.policy.restore.is_empty()) {
-        declared.configure_restore(operation);
-        return Ok(());
-    }
-
-    if !request.to.is_empty() && VolumeUsers::new(view).of(name).is_empty() {
-        return Ok(());
-    }
-    Err(ApiError::Conflict(format!(
-        "only the dump in this backup is consistent, and no service has a command that loads it \
-         into volume {name}: deploy the service with x-backup.restore first, or use --files-only"
-    )))
+    operation::check_not_served(view, volume, request.node_is_off)
 }
 
 /// Returns the volume to replace or create. Fails if it exists although `create_only` is set, is

@@ -1,12 +1,15 @@
-//! Uploads of cluster snapshots to backup targets, on request and after each automatic snapshot of
-//! the leader. The password of a target is enough to read them.
+//! Uploads of cluster snapshots to backup targets, on request, shortly after each change of the
+//! configuration, and after each automatic snapshot of the leader. The password of a target is
+//! enough to read them.
 
-use std::path::{Path, PathBuf};
+mod fingerprint;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
 
-use futures::future::BoxFuture;
 use swarm_access::error::ApiError;
 use swarm_api::time::UnixTime;
 use swarm_api::{Backup, BackupRepository, BackupTarget, Cluster};
@@ -14,55 +17,32 @@ use swarm_controller::changes::affects;
 use swarm_controller::clock::Clock;
 use swarm_controller::{Controller, JobError, Jobs, Next};
 use swarm_identity::backup_target;
-use swarm_manager::snapshot::schedule::{self, POLL_INTERVAL};
+use swarm_manager::snapshot::schedule;
 use swarm_raft_store::{Change, Replica, View};
 use swarm_rpc::SnapshotFile;
 use swarm_spec::backup::CLUSTER_REPOSITORY;
+use swarm_volume::job::ErrorKind;
 use tokio::sync::Mutex;
 
-use crate::{AccessError, RepositoryError};
+use self::fingerprint::Fingerprint;
+use crate::{AccessError, RepositoryClient, RepositoryError};
 
 /// Subdirectory of the snapshot directory that contains the snapshot being uploaded.
 const STAGING_DIR: &str = "upload";
+/// Interval at which the configuration is compared with the uploaded one. A burst of changes
+/// thereby causes one upload.
+const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 /// Delay before a failed automatic upload is retried, unless the target's configuration changes.
 const RETRY_DELAY: Duration = Duration::from_secs(300);
 
-/// Access to backup repositories, implemented by the node.
-pub trait RepositoryClient: Send + Sync {
-    /// Returns the sorted names of the volumes that have a repository in the target of `repository`.
-    fn list_volumes<'a>(
-        &'a self,
-        repository: &'a BackupRepository,
-    ) -> BoxFuture<'a, Result<Vec<String>, AccessError>>;
-
-    /// Returns the backups, oldest first. A repository that does not exist has none.
-    fn list_backups<'a>(
-        &'a self,
-        repository: &'a BackupRepository,
-    ) -> BoxFuture<'a, Result<Vec<Backup>, RepositoryError>>;
-
-    /// Backs up `dir`, and creates the repository first if it does not exist.
-    fn back_up<'a>(
-        &'a self,
-        repository: &'a BackupRepository,
-        dir: &'a Path,
-    ) -> BoxFuture<'a, Result<Backup, AccessError>>;
-
-    /// Deletes all but the latest `keep` backups.
-    fn forget<'a>(
-        &'a self,
-        repository: &'a BackupRepository,
-        keep: u32,
-    ) -> BoxFuture<'a, Result<(), AccessError>>;
-}
-
-/// The step of an upload that failed.
-#[derive(Debug, thiserror::Error)]
-enum UploadError {
-    #[error("failed to save the snapshot: {0}")]
-    Save(#[source] AccessError),
-    #[error("saved the snapshot but failed to delete old ones: {source}")]
-    Forget { saved: Backup, source: AccessError },
+/// The result of an upload.
+enum Outcome {
+    /// The snapshot is stored. `retention_error` is empty if the old ones were deleted.
+    Saved {
+        backup: Backup,
+        retention_error: String,
+    },
+    Failed(String),
 }
 
 /// Uploader of one manager's snapshots.
@@ -71,8 +51,16 @@ pub struct SnapshotUploader {
     clock: Clock,
     client: Arc<dyn RepositoryClient>,
     snapshot_dir: PathBuf,
-    /// Held during an upload, because uploads share the staging directory.
-    upload_lock: Mutex<()>,
+    /// This manager's last upload to each target, by name. Locked during an upload, because uploads
+    /// share the staging directory.
+    uploads: Mutex<BTreeMap<String, Upload>>,
+}
+
+/// A snapshot that this manager has uploaded.
+#[derive(PartialEq)]
+struct Upload {
+    backup_id: String,
+    fingerprint: Fingerprint,
 }
 
 impl SnapshotUploader {
@@ -83,34 +71,65 @@ impl SnapshotUploader {
         client: Arc<dyn RepositoryClient>,
         snapshot_dir: PathBuf,
     ) -> Self {
-        Self { replica, clock, client, snapshot_dir, upload_lock: Mutex::default() }
+        Self { replica, clock, client, snapshot_dir, uploads: Mutex::default() }
     }
 
     /// Uploads the current state to a target, deletes old snapshots there, and records the result
     /// in the target's status.
     pub async fn upload(&self, target: &str) -> Result<Backup, ApiError> {
-        let _guard = self.upload_lock.lock().await;
+        let mut uploads = self.uploads.lock().await;
         self.replica.read_barrier().await?;
         let view = self.replica.store().view();
         let repository = backup_target::repository(&view, target, CLUSTER_REPOSITORY)?;
         let (_, keep) = schedule::configured_policy(&view);
 
-        let result = match self.back_up(view, &repository).await {
-            Ok(backup) => match self.client.forget(&repository, keep).await {
-                Ok(()) => Ok(backup),
-                Err(source) => Err(UploadError::Forget { saved: backup, source }),
-            },
-            Err(error) => Err(UploadError::Save(error)),
+        let fingerprint = Fingerprint::of(&view);
+        uploads.retain(|name, _| backup_target::find(&view, name).is_ok());
+
+        let outcome = match self.back_up(view, &repository).await {
+            Ok(backup) => self.delete_old(backup, &repository, keep).await,
+            Err(error) => Outcome::Failed(format!("failed to save the snapshot: {error}")),
+        };
+        self.record(target, &repository.url, &outcome).await?;
+
+        match outcome {
+            Outcome::Saved { backup, .. } => {
+                let backup_id = backup.id.clone();
+                uploads.insert(target.to_owned(), Upload { backup_id, fingerprint });
+                Ok(backup)
+            }
+            Outcome::Failed(error) => {
+                Err(ApiError::Conflict(format!("backup target {target}: {error}")))
+            }
+        }
+    }
+
+    /// Returns whether the last snapshot in the target is known to have the configuration of `view`.
+    /// A new leader does not know that, and uploads one.
+    async fn has_uploaded(&self, target: &BackupTarget, view: &View) -> bool {
+        let Some(last) = &target.last_snapshot else { return false };
+        let wanted = Upload { backup_id: last.id.clone(), fingerprint: Fingerprint::of(view) };
+        self.uploads.lock().await.get(&target.name) == Some(&wanted)
+    }
+
+    /// Deletes the snapshots that `backup` displaces. That fails the upload only if it shows that
+    /// the repository is damaged.
+    async fn delete_old(
+        &self,
+        backup: Backup,
+        repository: &BackupRepository,
+        keep: u32,
+    ) -> Outcome {
+        let Err(error) = self.client.forget(repository, keep).await else {
+            return Outcome::Saved { backup, retention_error: String::new() };
         };
 
-        let saved = match &result {
-            Ok(saved) | Err(UploadError::Forget { saved, .. }) => Some(saved),
-            Err(UploadError::Save(_)) => None,
-        };
-        let error = result.as_ref().err().map(UploadError::to_string).unwrap_or_default();
-        self.record(target, &repository.url, saved, &error).await?;
-
-        result.map_err(|error| ApiError::Conflict(format!("backup target {target}: {error}")))
+        match error.downcast_ref() {
+            Some(RepositoryError::Job(job)) if job.kind == ErrorKind::Corrupt => {
+                Outcome::Failed(error.to_string())
+            }
+            _ => Outcome::Saved { backup, retention_error: error.to_string() },
+        }
     }
 
     async fn back_up(
@@ -134,13 +153,7 @@ impl SnapshotUploader {
     }
 
     /// Updates the status of a target, unless the target was removed or now has another URL.
-    async fn record(
-        &self,
-        name: &str,
-        url: &str,
-        backup: Option<&Backup>,
-        error: &str,
-    ) -> Result<(), ApiError> {
+    async fn record(&self, name: &str, url: &str, outcome: &Outcome) -> Result<(), ApiError> {
         self.replica
             .store()
             .transact(self.clock.now(), |tx| {
@@ -150,14 +163,16 @@ impl SnapshotUploader {
                 else {
                     return Ok(());
                 };
-                if backup.is_none() && target.snapshot_error == error {
-                    return Ok(());
-                }
 
-                if let Some(backup) = backup {
-                    target.last_snapshot = Some(backup.clone());
+                match outcome {
+                    Outcome::Saved { backup, retention_error } => {
+                        target.last_snapshot = Some(backup.clone());
+                        target.snapshot_error.clear();
+                        target.retention_error.clone_from(retention_error);
+                    }
+                    Outcome::Failed(error) if target.snapshot_error == *error => return Ok(()),
+                    Outcome::Failed(error) => target.snapshot_error.clone_from(error),
                 }
-                error.clone_into(&mut target.snapshot_error);
                 Ok(tx.update(cluster)?)
             })
             .await
@@ -202,11 +217,13 @@ impl Controller for AutomaticUploads {
     }
 
     async fn run(&self, name: &str, settings: UploadSettings) -> Result<Next, JobError> {
-        let next_check = Next::after(POLL_INTERVAL.min(settings.interval));
+        let next_check = Next::after(CHECK_INTERVAL.min(settings.interval));
         let latest = schedule::latest_snapshot(self.0.snapshot_dir.clone()).await;
-        let is_wanted = snapshot_targets(&self.0.replica.store().view())
-            .any(|target| target.name == name && is_due(target, latest.as_ref()));
-        if !is_wanted {
+        let view = self.0.replica.store().view();
+        let Some(target) = snapshot_targets(&view).find(|target| target.name == name) else {
+            return Ok(next_check);
+        };
+        if !is_due(target, latest.as_ref()) && self.0.has_uploaded(target, &view).await {
             return Ok(next_check);
         }
 

@@ -2,6 +2,7 @@
 //! include.
 
 mod contents;
+mod safety;
 mod validate;
 
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use swarm_api::object::Stored;
 use swarm_control::context::{ControlContext, stored_cluster};
 use swarm_control::in_use;
 use swarm_control::write::WriteCheck;
-use swarm_identity::backup_target::{find, repository, stored_credentials};
+use swarm_identity::backup_target::{find, repository, repository_in, stored_credentials};
 use swarm_raft_store::{Transaction, View};
 use swarm_rpc::prelude::*;
 use swarm_spec::backup;
@@ -36,10 +37,15 @@ pub(crate) async fn set(
 
     // The transaction rejects a name that is taken, unless this request is a retry.
     let is_duplicate = !request.update && find(&view, &target.name).is_ok();
+    let is_checked = !request.skip_check && !is_duplicate;
     let mut contents = None;
-    if !request.skip_check && !is_duplicate && changes_access(&view, &target, &credentials) {
+    if is_checked && changes_access(&view, &target, &credentials) {
         let result = contents::read(&**client, &view, &target, &credentials).await;
         contents = Some(result.map_err(|error| rejection(&target, error))?);
+    }
+    if is_checked && changes_storage(&view, &target) {
+        let repository = repository_in(&view, &target, &credentials, backup::CLUSTER_REPOSITORY)?;
+        safety::check(&**client, &target, &repository, request.allow_unversioned).await?;
     }
 
     context
@@ -66,11 +72,18 @@ fn resolve(
     };
     validate::target(&requested)?;
 
-    let mut target =
-        BackupTarget { last_snapshot: None, snapshot_error: String::new(), ..requested };
+    let mut target = BackupTarget {
+        last_snapshot: None,
+        snapshot_error: String::new(),
+        retention_error: String::new(),
+        ..requested
+    };
     let mut credentials = request.credentials.clone().unwrap_or_default();
     if request.update {
         keep_stored_values(view, &mut target, &mut credentials)?;
+    } else if stored_cluster(view)?.backup_targets.is_empty() {
+        // Volumes alone do not bring a cluster back: a database needs its stack and its password.
+        target.cluster_snapshots |= !request.without_cluster_snapshots;
     }
 
     validate::credentials(&target, &credentials)?;
@@ -85,6 +98,12 @@ fn changes_access(view: &View, target: &BackupTarget, credentials: &BackupCreden
         || stored.region != target.region
         || stored.ca_pem != target.ca_pem
         || stored_credentials(view, &target.name).ok() != Some(credentials)
+}
+
+/// Returns whether the target is new, moves, or may no longer be on a node's own disk.
+fn changes_storage(view: &View, target: &BackupTarget) -> bool {
+    let Ok(stored) = find(view, &target.name) else { return true };
+    stored.url != target.url || stored.is_local != target.is_local
 }
 
 fn rejection(target: &BackupTarget, error: ReadError) -> ApiError {
@@ -124,6 +143,7 @@ fn keep_stored_values(
         target.last_snapshot.clone_from(&stored.last_snapshot);
         if target.cluster_snapshots {
             target.snapshot_error.clone_from(&stored.snapshot_error);
+            target.retention_error.clone_from(&stored.retention_error);
         }
     }
 

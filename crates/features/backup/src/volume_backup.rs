@@ -48,7 +48,14 @@ impl<'v> DeclaredPolicy<'v> {
 
     /// Returns the retention policy. Operators can change the declared one, so it is extended to the
     /// minimum that an admin has set for the stack.
-    pub fn retention(&self) -> Option<BackupRetention> {
+    ///
+    /// Nothing expires before the first scheduled verification has passed, because the only intact
+    /// backup could be among the expired ones.
+    pub fn retention(&self, volume: &Volume) -> Option<BackupRetention> {
+        if self.policy.verify_schedule.is_some() && volume.verified_backup_id.is_empty() {
+            return None;
+        }
+
         let minimum = self.service.restrictions.as_ref().map(StackPolicy::backup_retention);
         let min_age_seconds = minimum.unwrap_or_default().as_secs();
         Some(BackupRetention { min_age_seconds, ..self.policy.retention? })
@@ -168,7 +175,7 @@ pub async fn back_up(
                 }
                 // The retention policy must not delete backups in another target.
                 if declared.policy.target == operation.target {
-                    operation.retention = declared.retention();
+                    operation.retention = declared.retention(&volume);
                 }
             }
 

@@ -1,15 +1,13 @@
 //! Lists the volumes that have a repository in a target. restic reads one repository at a time, and
 //! cannot find them.
 
-mod s3;
-
 use std::io;
 use std::path::Path;
 
 use swarm_api::{BackupRepository, name};
 use swarm_spec::backup::{Location, VOLUMES_DIR};
 
-use crate::AccessError;
+use crate::{AccessError, s3};
 
 /// Maximum number of entries in the directory of the volumes.
 const MAX_VOLUMES: usize = 10_000;

@@ -78,7 +78,10 @@ fn known_backups(view: &View, target: &BackupTarget, path: &str) -> KnownBackups
             known = KnownBackups::InTarget;
         }
     }
-    known
+
+    // Each node may have its own directory. The snapshots in the leader's say nothing about that of
+    // a volume's node.
+    if target.is_local { KnownBackups::None } else { known }
 }
 
 /// Returns the target with this name.

@@ -28,6 +28,7 @@
 //!   `planned_absence` determines when a failover must wait for the volume's node instead.
 //! - `recovery` determines the nodes to wait for after a recovery of the cluster.
 //! - `returned_node` finds the volumes of a node that has joined again, or was reverted.
+//! - `remedy` advises on a volume whose data is unavailable.
 //! - `retry` derives delays from the history of operations.
 //! - `replace` stops and replaces tasks on behalf of a volume.
 
@@ -43,6 +44,7 @@ pub(crate) mod locate;
 mod operation;
 pub mod planned_absence;
 pub mod recovery;
+pub mod remedy;
 pub(crate) mod replace;
 pub(crate) mod replica;
 mod retry;
@@ -102,17 +104,14 @@ pub(crate) fn reconcile_volumes(
 pub fn unavailable_reason(view: &View, volume: &Volume) -> Option<String> {
     let name = volume.name();
     let alternative = if failover::is_advisable(view, volume) {
-        format!("'swarmctl volume failover {name}', ")
+        format!("run 'swarmctl volume failover {name}', or ")
     } else if volume.retained.iter().any(|copy| copy.is_kept && !copy.expired) {
-        format!("'swarmctl volume copy ls {name}' to choose a kept copy, ")
+        format!("run 'swarmctl volume copy ls {name}' to choose a kept copy, or ")
     } else {
         String::new()
     };
-    let options = advice_to_wait(volume).unwrap_or_else(|| {
-        format!(
-            "run {alternative}'swarmctl volume restore {name}' or 'swarmctl volume abandon {name}'"
-        )
-    });
+    let options = advice_to_wait(volume)
+        .unwrap_or_else(|| format!("{alternative}{}", remedy::replace_data(view, volume)));
 
     if volume.node_id().is_none() {
         if !volume.conflicts.is_empty() {
@@ -131,6 +130,9 @@ pub fn unavailable_reason(view: &View, volume: &Volume) -> Option<String> {
         if !is_unrestored {
             return None;
         }
+        let options = advice_to_wait(volume).unwrap_or_else(|| {
+            format!("repeat the restore, or run 'swarmctl volume abandon {name}'")
+        });
         return Some(format!(
             "volume {name} has no data because its restore did not complete: {options}"
         ));
@@ -150,10 +152,15 @@ pub fn unavailable_reason(view: &View, volume: &Volume) -> Option<String> {
         ));
     }
     if let Some(node) = returned_node::reverted_owner(view, volume) {
+        let restore = if remedy::has_backup(volume) {
+            format!("run 'swarmctl volume restore {name}', or ")
+        } else {
+            String::new()
+        };
         return Some(format!(
             "volume {name} may lack recent writes, because node {host} was reverted to an older \
-             disk: run {alternative}'swarmctl volume restore {name}', or continue with that disk \
-             with 'swarmctl volume copy promote --node {}'",
+             disk: {alternative}{restore}continue with that disk with \
+             'swarmctl volume copy promote --node {}'",
             node.trusted_name()
         ));
     }

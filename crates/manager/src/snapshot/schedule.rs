@@ -26,7 +26,7 @@ pub const DEFAULT_RETENTION: u32 = 8;
 /// Delay before a new manager takes its first snapshot.
 const INITIAL_DELAY: Duration = Duration::from_secs(600);
 /// Maximum time between wall clock checks, because the clock may be adjusted.
-pub const POLL_INTERVAL: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_secs(60);
 
 const FILE_PREFIX: &str = "auto-";
 const FILE_SUFFIX: &str = ".snapshot";
@@ -175,11 +175,13 @@ fn is_status_change(change: &Change) -> bool {
     }
 }
 
-fn without_upload_status(cluster: &Cluster) -> Cluster {
+/// Returns the cluster without the fields that an upload of a snapshot changes.
+pub fn without_upload_status(cluster: &Cluster) -> Cluster {
     let mut cluster = Cluster { meta: None, ..cluster.clone() };
     for target in &mut cluster.backup_targets {
         target.last_snapshot = None;
         target.snapshot_error.clear();
+        target.retention_error.clear();
     }
     cluster
 }

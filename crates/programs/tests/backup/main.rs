@@ -18,7 +18,8 @@ use std::time::SystemTime;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use rustix::fs::{CWD, FileType, Mode, XattrFlags, lgetxattr, lsetxattr, mknodat};
 use swarm_volume::job::{
-    Bucket, ErrorKind, Expected, Job, JobError, Repository, Retention, Rounds, Snapshot, Storage,
+    Bucket, ErrorKind, Expected, Job, JobError, Protected, Repository, Retention, Rounds, Snapshot,
+    Storage,
 };
 use swarm_volume::worker::Worker;
 use tempfile::TempDir;
@@ -87,17 +88,18 @@ impl Fixture {
     }
 
     async fn forget(&self, last: u32) -> Result<(), JobError> {
-        self.run_forget(Some(Retention { last, ..Retention::default() }), None).await
+        self.run_forget(Some(Retention { last, ..Retention::default() }), Protected::default())
+            .await
     }
 
     async fn run_forget(
         &self,
         retention: Option<Retention>,
-        protected_id: Option<String>,
+        protected: Protected,
     ) -> Result<(), JobError> {
         let repository = self.repository.clone();
         let now = SystemTime::now();
-        run(Job::Forget { repository, retention, protected_id, now }).await.map(drop)
+        run(Job::Forget { repository, retention, protected, now }).await.map(drop)
     }
 
     async fn restore(&self, id: Option<&str>, min_free_bytes: u64) -> Result<PathBuf, JobError> {
@@ -228,7 +230,7 @@ async fn stores_changes_that_keep_the_modification_time_and_frees_old_data() {
     assert!(fixture.forget(0).await.unwrap_err().message.contains("at least one"));
     let before = fixture.list().await.unwrap();
     let retention = Retention { last: 1, min_age_seconds: 3600, ..Retention::default() };
-    fixture.run_forget(Some(retention), None).await.unwrap();
+    fixture.run_forget(Some(retention), Protected::default()).await.unwrap();
     assert_eq!(fixture.list().await.unwrap(), before, "recent backups are kept");
     fixture.forget(1).await.unwrap();
     assert!(fixture.stored_bytes() < 310_000);

@@ -51,7 +51,7 @@ async fn restic_sees_only_the_volume_and_the_repository() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn killed_job_leaves_no_process_and_blocks_no_later_job() {
+async fn killed_job_leaves_no_process_and_blocks_no_other_node() {
     let fixture = Fixture::new();
     let (worker, process) = start_endless_backup(&fixture).await;
 
@@ -59,6 +59,23 @@ async fn killed_job_leaves_no_process_and_blocks_no_later_job() {
     assert!(!process.exists());
     assert_eq!(fixture.files("locks").len(), 1);
 
+    // The worker inherits the hostname of this thread.
+    nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWUTS).unwrap();
+    nix::unistd::sethostname("successor").unwrap();
     fixture.prepare().await.unwrap();
     assert_eq!(fixture.files("locks"), []);
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
+async fn lock_of_another_cluster_stays_and_is_no_damage() {
+    let mut fixture = Fixture::new();
+    let (worker, _) = start_endless_backup(&fixture).await;
+    worker.kill().await;
+
+    fixture.repository.owner = "staging".into();
+    fixture.prepare().await.unwrap();
+    let error = fixture.forget(1).await.unwrap_err();
+    assert_eq!(error.kind, ErrorKind::Locked, "{error}");
+    assert!(error.message.contains("swarmd-"), "{error}");
 }

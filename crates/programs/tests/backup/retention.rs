@@ -13,11 +13,32 @@ async fn dumps_do_not_expire_while_the_verified_one_is_missing() {
     let newest = fixture.back_up_file("dump", 2).await;
     let retention = Some(Retention { last: 1, ..Retention::default() });
 
-    let error = fixture.run_forget(retention, Some("0".repeat(64))).await.unwrap_err();
+    let loaded = |id| Protected { loaded_id: Some(id), verified_id: None };
+    let error = fixture.run_forget(retention, loaded("0".repeat(64))).await.unwrap_err();
     assert!(error.message.contains("last verified backup"), "{error}");
 
-    fixture.run_forget(retention, Some(verified.id.clone())).await.unwrap();
+    fixture.run_forget(retention, loaded(verified.id.clone())).await.unwrap();
     assert_eq!(fixture.list().await.unwrap(), [verified, newest]);
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
+async fn verified_backup_outlasts_a_corrupt_successor() {
+    let fixture = Fixture::new();
+    fixture.prepare().await.unwrap();
+    let verified = fixture.back_up_file("file", 0).await;
+    let intact = fixture.files("data");
+    fixture.back_up_file("file", 1).await;
+    let (_, pack) = fixture.files("data").into_iter().rfind(|file| !intact.contains(file)).unwrap();
+    File::options().write(true).open(pack).unwrap().write_all_at(&[0; 16], 20).unwrap();
+
+    let retention = Some(Retention { last: 1, ..Retention::default() });
+    let protected = Protected { verified_id: Some(verified.id.clone()), loaded_id: None };
+    fixture.run_forget(retention, protected).await.unwrap();
+
+    fixture.restore(None, 0).await.unwrap_err();
+    let restored = fixture.restore(Some(&verified.id), 0).await.unwrap();
+    assert!(fs::read(restored.join("file")).unwrap() == random(0, 100_000));
 }
 
 #[tokio::test]

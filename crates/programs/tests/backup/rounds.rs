@@ -55,7 +55,7 @@ async fn live_round_uploads_the_data_but_is_no_backup() {
     assert!(backup.added_bytes > 600_000, "{backup:?}");
     fixture.assert_restores_the_volume().await;
 
-    fixture.run_forget(None, None).await.unwrap();
+    fixture.run_forget(None, Protected::default()).await.unwrap();
     assert_eq!(fixture.list().await.unwrap(), [backup]);
     assert_eq!(fixture.files("snapshots").len(), 1);
 }

@@ -96,6 +96,8 @@ fn actions() -> Router<Server> {
         .route("/backups/create", post(backup::create))
         .route("/backups/restore", post(backup::restore))
         .route("/backups/targets/create", post(backup_target::create))
+        .route("/backups/targets/update", post(backup_target::update))
+        .route("/backups/targets/remove", post(backup_target::remove))
         .route("/secrets/create", post(file::action::create::<Secrets>))
         .route("/secrets/update", post(file::action::update::<Secrets>))
         .route("/secrets/remove", post(file::action::remove::<Secrets>))

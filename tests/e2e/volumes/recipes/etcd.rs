@@ -31,7 +31,12 @@ fn keeps_its_quorum_through_backups_and_drains() {
     let target = TempDir::new_in("/var/tmp").unwrap();
     let url = target.path().display().to_string();
     cluster.ctl("m1", &["image", "load", "-q", "-i", &support::etcd().display().to_string()]).ok();
-    cluster.ctl("m1", &["backup-target", "create", "--local", "disk", &url]).ok();
+    cluster
+        .ctl(
+            "m1",
+            &["backup-target", "create", "--local", "--cluster-snapshots=false", "disk", &url],
+        )
+        .ok();
     deploy(&cluster);
     wait_for_write(&cluster);
 

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use futures::future::BoxFuture;
 use swarm_api::{Backup, BackupRepository};
-use swarm_backup::{AccessError, RepositoryClient, RepositoryError};
+use swarm_backup::{AccessError, RepositoryClient, RepositoryError, StorageKind};
 
 use super::ExternalClient;
 
@@ -16,6 +16,13 @@ impl RepositoryClient for ExternalClient {
     ) -> BoxFuture<'a, Result<Vec<String>, AccessError>> {
         // The simulation has no volume data.
         Box::pin(async move { Ok(Vec::new()) })
+    }
+
+    fn examine_storage<'a>(
+        &'a self,
+        _: &'a BackupRepository,
+    ) -> BoxFuture<'a, Result<StorageKind, AccessError>> {
+        Box::pin(async move { Ok(StorageKind::VersionedBucket) })
     }
 
     fn list_backups<'a>(

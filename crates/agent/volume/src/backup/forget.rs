@@ -8,13 +8,13 @@ use super::error::{Result, corrupt, other};
 use super::restic::{Line, Message, Restic};
 use super::snapshot::{self, SHORT_ID_LEN, StoredSnapshot, Tag};
 use super::{owner, retention};
-use crate::job::{Repository, Retention};
+use crate::job::{ErrorKind, Protected, Repository, Retention};
 
 /// Runs [`Job::Forget`](crate::job::Job::Forget).
 pub fn forget(
     repository: &Repository,
     retention: Option<Retention>,
-    protected_id: Option<&str>,
+    protected: &Protected,
     now: SystemTime,
 ) -> Result<()> {
     check(repository)?;
@@ -27,13 +27,14 @@ pub fn forget(
     let mut args = vec!["forget", "--quiet"];
     if let Some(retention) = retention {
         let own = owner::own_snapshots(&listing.backups, &repository.owner);
-        if let Some(id) = protected_id {
-            check_protected(id, &own, &listing.backups)?;
+        if let Some(id) = &protected.loaded_id {
+            check_loaded_dump(id, &own, &listing.backups)?;
         }
 
         let now = Timestamp::try_from(now).map_err(other)?;
+        let protected_ids = [protected.verified_id.as_ref(), protected.loaded_id.as_ref()];
         let expired = retention::expired(retention, &own, now)?.into_iter();
-        doomed.extend(expired.filter(|backup| Some(&*backup.id) != protected_id).cloned());
+        doomed.extend(expired.filter(|b| !protected_ids.contains(&Some(&b.id))).cloned());
         args.push("--prune");
     }
     if doomed.is_empty() {
@@ -46,27 +47,27 @@ pub fn forget(
 
 /// Fails unless all files of the repository exist with the right size, and the index and all
 /// directories can be read. Does not read the contents of the backed-up files.
+///
+/// restic's summary also counts an error if the check could not run, so only a finding that restic
+/// has printed is damage: <https://github.com/restic/restic/blob/v0.18.1/cmd/restic/cmd_check.go>.
 fn check(repository: &Repository) -> Result<()> {
     let mut restic = Restic::start(repository, &["check"])?;
-    let mut first_error = None;
-    let mut is_damaged = false;
+    let mut first_finding = None;
     while let Some(line) = restic.next_line()? {
-        match line {
-            Line::Message(Message::Error(error)) => {
-                first_error.get_or_insert(error);
-            }
-            Line::Message(Message::Summary { num_errors, .. }) => is_damaged = num_errors > 0,
-            _ => {}
+        if let Line::Message(Message::Error(finding)) = line {
+            first_finding.get_or_insert(finding);
         }
     }
 
-    let result = restic.finish();
-    if is_damaged { Err(corrupt(first_error.unwrap_or_default())) } else { result }
+    match (restic.finish(), first_finding) {
+        (Err(error), Some(finding)) if error.kind == ErrorKind::Other => Err(corrupt(finding)),
+        (result, _) => result,
+    }
 }
 
 /// Fails if the newest backup is a dump, and the last verified dump is missing. A recovered cluster
 /// state can name one that has expired since, and no other one is then known to be usable.
-fn check_protected(id: &str, own: &[StoredSnapshot], all: &[StoredSnapshot]) -> Result<()> {
+fn check_loaded_dump(id: &str, own: &[StoredSnapshot], all: &[StoredSnapshot]) -> Result<()> {
     let is_dump = own.last().is_some_and(|newest| newest.tag(Tag::Consistency) == Some("dump"));
     if !is_dump || all.iter().any(|backup| backup.id == id) {
         return Ok(());

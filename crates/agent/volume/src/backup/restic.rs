@@ -38,6 +38,7 @@ const COMMON_ARGS: [&str; 5] = [
 
 const EXIT_UNREADABLE_FILES: i32 = 3;
 const EXIT_NO_REPOSITORY: i32 = 10;
+const EXIT_LOCKED: i32 = 11;
 const EXIT_WRONG_PASSWORD: i32 = 12;
 
 /// Adds restic to the confinement of a job, with the certificate of the job's repository.
@@ -45,7 +46,7 @@ pub fn add_to(confinement: &mut Confinement, repository: &Repository) -> Result<
     let helper = std::env::current_exe().map_err(other)?;
     let host_path = program::find(&helper).map_err(other)?;
 
-    let hostname = lock_hostname(&repository.owner)?;
+    let hostname = lock_hostname(&repository.owner);
     confinement.program = Some(Program { host_path, path: CONFINED_PATH, hostname });
     if let Storage::S3(bucket) = &repository.storage {
         confinement.allow_network = true;
@@ -54,20 +55,18 @@ pub fn add_to(confinement: &mut Confinement, repository: &Repository) -> Result<
     Ok(())
 }
 
-/// Returns the hostname in this node's locks, such as `swarmd-w1-3fa94c02`.
+/// Returns the hostname in the locks of all nodes of the cluster `owner`, such as
+/// `swarmd-3fa94c02d1e87b65`.
 ///
 /// `restic unlock` removes a lock with its own hostname unless it can signal the lock's process,
-/// which the confinement prevents. That is correct for the lock of a killed job, because a node runs
-/// one job per repository at a time. With the node's real hostname, it would also remove the lock of
-/// an admin who runs restic on the node.
-fn lock_hostname(owner: &str) -> Result<String> {
-    let node = nix::unistd::gethostname().map_err(other)?;
-    let node = node.to_string_lossy();
-
-    // A hostname has at most 64 bytes.
-    let short_name: String = node.chars().filter(char::is_ascii).take(40).collect();
-    let hash = blake3::hash(format!("{owner}/{node}").as_bytes()).to_hex();
-    Ok(format!("swarmd-{short_name}-{}", &hash[..8]))
+/// which the confinement prevents. A job thereby removes the lock of any earlier job of its
+/// cluster, even if that job's node is lost. That is correct because only the node with the volume
+/// writes to its repository, one job at a time. The locks of other clusters and of an admin's
+/// restic stay until they are 30 minutes old. See `Stale` in
+/// <https://github.com/restic/restic/blob/v0.18.1/internal/restic/lock.go>.
+fn lock_hostname(owner: &str) -> String {
+    let hash = blake3::hash(owner.as_bytes()).to_hex();
+    format!("swarmd-{}", &hash[..16])
 }
 
 /// Runs restic for a command whose output does not matter.
@@ -140,12 +139,22 @@ impl Restic {
             Some(EXIT_NO_REPOSITORY) => {
                 Err(JobError::new(ErrorKind::NotFound, "the backup repository does not exist"))
             }
+            Some(EXIT_LOCKED) => Err(self.locked()),
             Some(EXIT_WRONG_PASSWORD) => {
                 let message = "wrong password for the backup repository";
                 Err(JobError::new(ErrorKind::WrongPassword, message))
             }
             _ => Err(self.failure(status)),
         }
+    }
+
+    fn locked(&self) -> JobError {
+        let holder = output::headline(self.exit_message.as_deref().unwrap_or_default());
+        let message = format!(
+            "another cluster or restic command is using the backup repository ({holder}); if that \
+             has ended, its lock expires within 30 minutes"
+        );
+        JobError::new(ErrorKind::Locked, message)
     }
 
     fn failure(&self, status: ExitStatus) -> JobError {

@@ -2,6 +2,7 @@
 //! ordinary directory, and only the type of its filesystem shows that a backup would not leave the
 //! node.
 
+use std::io;
 use std::path::Path;
 
 use super::error::Result;
@@ -24,14 +25,21 @@ const NETWORK_FILESYSTEMS: [u32; 13] = [
     0x1983_0326, // BeeGFS
 ];
 
+/// Returns whether a directory is on a network filesystem. Blocks while its server does not respond.
+pub fn is_mounted(dir: &Path) -> io::Result<bool> {
+    // The type of the field depends on the architecture, but all values have 32 bits.
+    Ok(NETWORK_FILESYSTEMS.contains(&(rustix::fs::statfs(dir)?.f_type as u32)))
+}
+
 /// Fails unless the directory of a target is on a network filesystem.
 pub fn require(dir: &Path) -> Result<()> {
-    let problem = match rustix::fs::statfs(dir) {
-        // The type of the field depends on the architecture, but all values have 32 bits.
-        Ok(stat) if NETWORK_FILESYSTEMS.contains(&(stat.f_type as u32)) => return Ok(()),
-        Ok(_) => "is not on a network filesystem: mount the share on this node, or accept a local \
+    let problem = match is_mounted(dir) {
+        Ok(true) => return Ok(()),
+        Ok(false) => {
+            "is not on a network filesystem: mount the share on this node, or accept a local \
             disk with 'swarmctl backup-target update --local TARGET'"
-            .to_owned(),
+                .to_owned()
+        }
         Err(error) => format!("cannot be examined: {error}"),
     };
     Err(JobError::new(ErrorKind::Unreachable, format!("directory {} {problem}", dir.display())))

@@ -7,7 +7,7 @@ use swarm_api::id::random_id;
 use swarm_rpc::{BackupTargetContents, SetBackupTargetRequest};
 use swarm_spec::backup::Location;
 
-use super::flags::{CheckFlag, TargetFlags};
+use super::flags::{CheckFlags, TargetFlags};
 use crate::client::{Client, call};
 use crate::output;
 
@@ -22,7 +22,7 @@ pub struct CreateFlags {
     #[command(flatten)]
     settings: TargetFlags,
     #[command(flatten)]
-    check: CheckFlag,
+    check: CheckFlags,
     /// Name of the target
     #[arg(value_name = "NAME")]
     name: String,
@@ -38,6 +38,7 @@ impl CreateFlags {
         let is_s3 = matches!(Location::parse(&self.url)?, Location::S3 { .. });
         let mut target =
             BackupTarget { name: self.name.clone(), url: self.url, ..Default::default() };
+        let without_cluster_snapshots = self.settings.cluster_snapshots == Some(false);
         let mut credentials = self.settings.apply_to(&mut target).await?;
 
         if is_s3 && credentials.access_key_id.is_empty() {
@@ -55,15 +56,18 @@ impl CreateFlags {
             generated_password = Some(credentials.password.clone());
         }
 
-        let uploads_snapshots = target.cluster_snapshots;
         let request = SetBackupTargetRequest {
             target: Some(target),
             credentials: Some(credentials),
             update: false,
             skip_check: self.check.skip_check,
+            allow_unversioned: self.check.allow_unversioned,
+            without_cluster_snapshots,
         };
         let reader = client.with_repository_timeout();
-        let contents = call!(reader, set_backup_target, request)?.contents.unwrap_or_default();
+        let response = call!(reader, set_backup_target, request)?;
+        let uploads_snapshots = response.target.is_some_and(|target| target.cluster_snapshots);
+        let contents = response.contents.unwrap_or_default();
 
         let name = self.name;
         output::line(&name)?;

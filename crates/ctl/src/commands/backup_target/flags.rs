@@ -26,10 +26,11 @@ pub struct TargetFlags {
     /// Trust the certificates in a PEM file for the S3 server
     #[arg(long, value_name = "FILE")]
     ca_file: Option<String>,
-    /// Upload automatic cluster snapshots to the target
+    /// Upload a snapshot of the stacks and secrets after each change (default: true for the first
+    /// target)
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true",
           value_name = "BOOL")]
-    cluster_snapshots: Option<bool>,
+    pub cluster_snapshots: Option<bool>,
     /// Allow a directory that is not on a network filesystem. Backups are then written to the
     /// node's own disk if nothing is mounted there, and are lost with the node
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true",
@@ -37,10 +38,14 @@ pub struct TargetFlags {
     local: Option<bool>,
 }
 
-// The option that skips the check of a target.
+// The options that relax the check of a target.
 #[derive(Args, Debug)]
-pub struct CheckFlag {
-    /// Do not check that the leader can read the target, and that the password opens its backups
+pub struct CheckFlags {
+    /// Allow a bucket without versioning, in which one compromised node can delete all backups
+    #[arg(long)]
+    pub allow_unversioned: bool,
+    /// Do not check that the leader can read the target, that its storage is safe, and that the
+    /// password opens its backups
     #[arg(long)]
     pub skip_check: bool,
 }

@@ -4,7 +4,7 @@ use anyhow::{Context, Result, bail};
 use clap::Args;
 use swarm_rpc::SetBackupTargetRequest;
 
-use super::flags::{CheckFlag, TargetFlags};
+use super::flags::{CheckFlags, TargetFlags};
 use crate::client::{Client, call};
 use crate::commands::cluster::get_cluster;
 use crate::output;
@@ -17,7 +17,7 @@ pub struct UpdateFlags {
     #[command(flatten)]
     settings: TargetFlags,
     #[command(flatten)]
-    check: CheckFlag,
+    check: CheckFlags,
     /// Name of the target
     #[arg(value_name = "BACKUP_TARGET")]
     name: String,
@@ -46,6 +46,8 @@ impl UpdateFlags {
             credentials,
             update: true,
             skip_check: self.check.skip_check,
+            allow_unversioned: self.check.allow_unversioned,
+            without_cluster_snapshots: false,
         };
         let reader = client.with_repository_timeout();
         call!(reader, set_backup_target, request)?;

@@ -21,6 +21,9 @@ pub struct AbandonFlags {
     /// Skip the confirmation prompt
     #[arg(short, long)]
     yes: bool,
+    /// State that the volume's node, which is down, no longer runs its tasks
+    #[arg(long)]
+    node_is_off: bool,
     /// Volume name
     #[arg(value_name = "VOLUME", value_parser = NonEmptyStringValueParser::new())]
     volume: String,
@@ -45,7 +48,11 @@ impl AbandonFlags {
             return Ok(());
         }
 
-        let request = AbandonVolumeRequest { volume: name.clone(), force: self.force };
+        let request = AbandonVolumeRequest {
+            volume: name.clone(),
+            force: self.force,
+            node_is_off: self.node_is_off,
+        };
         call!(client, abandon_volume, request)?;
         if self.yes {
             output::diagnostic(format_args!("{warning}."));

@@ -39,7 +39,11 @@ pub struct RestoreFlags {
     /// Skip the confirmation prompt for replacing available data
     #[arg(short, long)]
     yes: bool,
-    /// Restore the files of a dump backup without loading the dump
+    /// State that the volume's node, which is down, no longer runs its tasks
+    #[arg(long)]
+    node_is_off: bool,
+    /// Restore the files of a dump backup without loading the dump. A database must not start on
+    /// them
     #[arg(long)]
     files_only: bool,
     #[command(flatten)]
@@ -69,6 +73,7 @@ impl RestoreFlags {
             target: self.target.into_name(),
             to: to.unwrap_or_default(),
             force,
+            node_is_off: self.node_is_off,
             files_only: self.files_only,
             at: self.at.map(|text| parse_since(&text, SystemTime::now())).transpose()?,
             backup_id: self.backup.unwrap_or_default(),
@@ -105,7 +110,8 @@ fn describe(outcome: &Outcome) -> String {
     let note = match backup.consistency() {
         BackupConsistency::Dump if outcome.has_restore_command => ", and loaded its dump",
         BackupConsistency::Dump => {
-            "\nOnly the dump is consistent: the other files were backed up while in use."
+            "\nOnly the dump is consistent: do not start a database on the other files, which were \
+             backed up while in use."
         }
         _ => "",
     };

@@ -172,7 +172,7 @@ impl Planner<'_> {
         let mut result = backup_target::find(self.view, &operation.target).map(drop);
         if kind == Kind::Backup {
             declared.service.name().clone_into(&mut operation.service);
-            operation.retention = declared.retention();
+            operation.retention = declared.retention(volume);
             operation.command_scopes = user_scopes(self.view, volume, users);
             match declared.command(self.view, volume, users) {
                 Ok(command) => operation.before = command,

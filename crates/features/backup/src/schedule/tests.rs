@@ -25,7 +25,7 @@ fn world(names: &[&str]) -> World {
     let target = BackupTarget { name: "s3".into(), ..BackupTarget::default() };
     world.edit::<Cluster>("cluster", |cluster| cluster.backup_targets = vec![target.clone()]);
     for name in names {
-        let labels = ["target=s3", "schedule=0 * * * *", "verify=30 0 * * *"];
+        let labels = ["target=s3", "schedule=0 * * * *", "verify=30 0 * * *", "keep=1"];
         let labels = labels.map(|label| format!("volume-label=swarm.backup.{label}")).join(",");
         let mount = mount::parse_csv(&format!("src={name},target=/data,{labels}")).unwrap();
         world.create_service(name, 1, |spec| {
@@ -56,6 +56,19 @@ fn check_at(world: &World, now: UnixTime) -> Vec<&'static str> {
 
 fn end(world: &World, phase: VolumePhase, now: UnixTime) {
     world.edit::<Volume>("data", |volume| volume.end_operation(phase, "", now));
+}
+
+#[test]
+fn nothing_expires_until_a_backup_is_verified() {
+    let world = world(&["data"]);
+    check_at(&world, START + NANOSECOND);
+    assert_eq!(check_at(&world, START + HOUR), ["backup"]);
+    assert_eq!(volume(&world).operation.unwrap().retention, None);
+    end(&world, VolumePhase::Succeeded, START + HOUR);
+
+    world.edit::<Volume>("data", |volume| volume.verified_backup_id = "aa1".into());
+    assert_eq!(check_at(&world, START + 2 * HOUR), ["backup"]);
+    assert_eq!(volume(&world).operation.unwrap().retention.unwrap().last, 1);
 }
 
 #[test]

@@ -52,7 +52,11 @@ async fn operator_acts_only_on_volumes_of_its_stacks() {
             is_denied(restore::restore(&ci, &reader(), request(name, "shop_copy")).await),
             is_denied(restore::restore(&ci, &reader(), request("shop_data", name)).await),
             is_denied(
-                abandon::abandon(&ci, AbandonVolumeRequest { volume: volume(), force: true }).await,
+                abandon::abandon(
+                    &ci,
+                    AbandonVolumeRequest { volume: volume(), force: true, node_is_off: true },
+                )
+                .await,
             ),
             is_denied(
                 removal::remove_volume(&ci, RemoveVolumeRequest { volume: volume(), purge: true })

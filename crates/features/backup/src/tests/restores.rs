@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use swarm_api::time::UnixTime;
+use swarm_orchestrator::volume::remedy::replace_data;
 
 use super::*;
 use crate::BackupReader;
@@ -70,6 +71,7 @@ async fn selects_the_backup_before_changing_anything() {
         (request("shrunk", ""), "select it or an earlier one"),
         (request("shared", ""), "aa2, is not from this one"),
         (request("dumped", ""), "use --files-only"),
+        (request("dumped", "unused"), "use --files-only"),
         (at(9), "no backup was created at or before"),
         (id("aa"), "ambiguous"),
         (id("b"), "backup b not found"),
@@ -142,10 +144,54 @@ async fn data_that_a_down_node_may_still_serve_needs_a_confirmation() {
     context.store.transact(UnixTime::EPOCH, |tx| tx.create(task.clone())).await.unwrap();
     set_down(&context, "a").await;
 
-    let unconfirmed = RestoreVolumeRequest { force: false, ..request("data", "") };
-    let error = message(restore::restore(&context, &reader(), unconfirmed).await);
-    assert!(error.contains("may still be serving"), "{error}");
-    restore::restore(&context, &reader(), request("data", "")).await.unwrap();
+    for confirmed in
+        [request("data", ""), RestoreVolumeRequest { force: true, ..request("other", "data") }]
+    {
+        let error = message(restore::restore(&context, &reader(), confirmed).await);
+        assert!(error.contains("may still be serving"), "{error}");
+    }
+    let forced = AbandonVolumeRequest { volume: "data".into(), force: true, node_is_off: false };
+    assert!(message(abandon::abandon(&context, forced).await).ends_with("--node-is-off"));
+
+    // The remedy has the flag, and offers a restore only if there is a backup.
+    let remedy = || replace_data(&context.store.view(), &stored(&context, "data"));
+    assert!(!remedy().contains("volume restore"), "{}", remedy());
+    let status = BackupStatus { last: Some(Backup::default()), ..Default::default() };
+    edit::<Volume>(&context, "id-data", |v| v.backup = Some(status.clone())).await;
+    assert!(remedy().contains("'swarmctl volume restore --node-is-off data'"), "{}", remedy());
+
+    let request = RestoreVolumeRequest { force: false, node_is_off: true, ..request("data", "") };
+    restore::restore(&context, &reader(), request).await.unwrap();
+}
+
+#[tokio::test]
+async fn new_volume_gets_its_dump_loaded_by_the_service_of_the_source() {
+    let context = cluster().await;
+    let mount =
+        "src=dumped,volume-label=swarm.backup.target=s3,volume-label=swarm.backup.restore=load";
+    create_service(&context, with_mounts("db", 1, &[mount])).await.unwrap();
+    add_volume(&context, "dumped").await;
+    let restore = async |request| restore::restore(&context, &reader(), request).await;
+    assert!(message(restore(request("dumped", "copy")).await).contains("has no task"));
+
+    let task = Task {
+        id: "t1".into(),
+        service_id: context.store.view().by_name::<Service>("db").unwrap().id.clone(),
+        node_id: "a".into(),
+        desired_state: TaskState::Running.into(),
+        volumes: vec![stored(&context, "dumped").binding()],
+        ..Task::default()
+    };
+    context.store.transact(UnixTime::EPOCH, |tx| tx.create(task.clone())).await.unwrap();
+    let on_other_node = RestoreVolumeRequest { node: "b".into(), ..request("dumped", "copy") };
+    assert!(message(restore(on_other_node).await).contains("has no task"));
+
+    restore(request("dumped", "copy")).await.unwrap();
+    let operation = stored(&context, "copy").operation.unwrap();
+    assert_eq!((&*operation.service, &*operation.restore_command), ("db", "load"));
+
+    restore(RestoreVolumeRequest { files_only: true, ..request("dumped", "raw") }).await.unwrap();
+    assert_eq!(stored(&context, "raw").operation.unwrap().restore_command, "");
 }
 
 #[tokio::test]

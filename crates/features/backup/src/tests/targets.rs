@@ -4,12 +4,15 @@ use std::path::Path;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
+use swarm_api::time::UnixTime;
+use swarm_problem::Check;
 use swarm_volume::job::{ErrorKind, JobError};
 
 use super::*;
-use crate::{AccessError, RepositoryClient, RepositoryError};
+use crate::{AccessError, RepositoryClient, RepositoryError, StorageKind, problems};
 
 const USED_URL: &str = "s3:host/used";
+const UNVERSIONED_URL: &str = "s3:host/unversioned";
 const UNREACHABLE_URL: &str = "s3:host/unreachable";
 
 /// Read-only storage in which [`USED_URL`] has an unfinished repository and one with a backup, for
@@ -26,6 +29,21 @@ impl RepositoryClient for Storage {
                 UNREACHABLE_URL => Err("connection refused".into()),
                 USED_URL => Ok(vec!["begun".into(), "data".into()]),
                 _ => Ok(Vec::new()),
+            }
+        })
+    }
+
+    fn examine_storage<'a>(
+        &'a self,
+        repository: &'a BackupRepository,
+    ) -> BoxFuture<'a, Result<StorageKind, AccessError>> {
+        Box::pin(async move {
+            match repository.url.as_str() {
+                UNVERSIONED_URL => Ok(StorageKind::UnversionedBucket),
+                "s3:host/denied" => Err("access denied".into()),
+                "/disk" => Ok(StorageKind::LocalDisk),
+                "/share" => Ok(StorageKind::NetworkFilesystem),
+                _ => Ok(StorageKind::VersionedBucket),
             }
         })
     }
@@ -121,6 +139,61 @@ async fn unreachable_target_is_stored_only_on_request() {
     let mut update = SetBackupTargetRequest { update: true, ..request };
     update.target.as_mut().unwrap().cluster_snapshots = true;
     set(&context, update).await.unwrap();
+}
+
+#[tokio::test]
+async fn bucket_without_versioning_is_stored_only_on_request() {
+    let context = cluster().await;
+    for url in [UNVERSIONED_URL, "s3:host/denied"] {
+        let error = message(set(&context, request_at(url, "password")).await);
+        assert!(error.ends_with("--allow-unversioned"), "{error}");
+    }
+
+    let request = request_at(UNVERSIONED_URL, "password");
+    set(&context, SetBackupTargetRequest { allow_unversioned: true, ..request }).await.unwrap();
+
+    // A new password or key does not ask again.
+    let update = SetBackupTargetRequest { update: true, ..request_at(UNVERSIONED_URL, "other") };
+    set(&context, update).await.unwrap();
+}
+
+#[tokio::test]
+async fn directory_on_a_local_disk_is_stored_only_on_request() {
+    let context = cluster().await;
+    let set_directory = async |url: &str, is_local, update| {
+        let target =
+            BackupTarget { name: "nas".into(), url: url.into(), is_local, ..Default::default() };
+        let credentials = BackupCredentials { password: "password".into(), ..Default::default() };
+        let request = SetBackupTargetRequest {
+            target: Some(target),
+            credentials: Some(credentials),
+            update,
+            ..Default::default()
+        };
+        set(&context, request).await
+    };
+
+    assert!(message(set_directory("/disk", false, false).await).ends_with("--local"));
+    set_directory("/disk", true, false).await.unwrap();
+    assert!(message(set_directory("/disk", false, true).await).ends_with("--local"));
+    set_directory("/share", false, true).await.unwrap();
+}
+
+#[tokio::test]
+async fn first_target_receives_cluster_snapshots_unless_declined() {
+    for is_declined in [false, true] {
+        let context = test_context().await;
+        let request = SetBackupTargetRequest {
+            without_cluster_snapshots: is_declined,
+            ..create_request("a")
+        };
+        let first = set(&context, request).await.unwrap().target.unwrap();
+        let second = set(&context, create_request("b")).await.unwrap().target.unwrap();
+        assert_eq!([first.cluster_snapshots, second.cluster_snapshots], [!is_declined, false]);
+
+        let problems = problems::SnapshotUploads.problems(&context.store.view(), UnixTime::EPOCH);
+        assert_eq!(problems.len(), usize::from(is_declined), "{problems:?}");
+    }
 }
 
 #[tokio::test]

@@ -37,7 +37,7 @@ async fn move_requires_a_suitable_destination_and_a_ready_source() {
 async fn data_is_given_up_only_on_request() {
     let context = cluster().await;
     add_volume(&context, "data").await;
-    let request = AbandonVolumeRequest { volume: "data".into(), force: false };
+    let request = AbandonVolumeRequest { volume: "data".into(), ..Default::default() };
     assert!(message(abandon::abandon(&context, request.clone()).await).contains("use --force"));
     set_down(&context, "a").await;
     let problems =
@@ -232,7 +232,7 @@ async fn promotion_of_the_current_copy_ends_the_wait_after_a_recovery() {
     add_volume(&context, "data").await;
     edit::<Volume>(&context, "id-data", |volume| volume.awaits_inventories = true).await;
     assert!(message(move_to(&context, "data", "c").await).contains("cluster was recovered"));
-    let request = AbandonVolumeRequest { volume: "data".into(), force: false };
+    let request = AbandonVolumeRequest { volume: "data".into(), ..Default::default() };
     assert!(message(abandon::abandon(&context, request).await).contains("use --force"));
 
     let copy_id = list_copies(&context).await.remove(0).id;

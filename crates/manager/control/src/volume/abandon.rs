@@ -7,7 +7,8 @@ use swarm_rpc::{AbandonVolumeRequest, AbandonVolumeResponse};
 use super::{lookup, operation};
 use crate::context::ControlContext;
 
-/// Retires the current copy of a volume. Fails if that copy is available, unless forced.
+/// Retires the current copy of a volume. Fails if that copy is available, unless forced, or may
+/// still be in use.
 pub async fn abandon(
     context: &ControlContext,
     request: AbandonVolumeRequest,
@@ -25,6 +26,7 @@ pub async fn abandon(
                 )));
             }
 
+            operation::check_not_served(tx.view(), &volume, request.node_is_off)?;
             operation::ensure_idle(&mut volume, now)?;
             volume.abandon(now);
 

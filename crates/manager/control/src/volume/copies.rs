@@ -335,6 +335,7 @@ fn new_volume(context: &ControlContext, view: &View, name: &str, source: &CopyRe
         annotations: Some(Annotations { name: name.to_owned(), ..annotations }),
         backup: removed.and_then(|volume| volume.backup.clone()),
         loaded_backup_id: removed.map(|volume| volume.loaded_backup_id.clone()).unwrap_or_default(),
+        verified_backup_id: removed.map(|v| v.verified_backup_id.clone()).unwrap_or_default(),
         ..Volume::default()
     }
 }

@@ -5,6 +5,7 @@ use swarm_api::Node;
 use swarm_api::id::Id;
 use swarm_api::object::Stored;
 use swarm_api::time::UnixTime;
+use swarm_orchestrator::volume::remedy::may_still_serve;
 use swarm_raft_store::{Transaction, View};
 use swarm_rpc::prelude::*;
 
@@ -98,6 +99,20 @@ pub fn copy_node<'v>(view: &'v View, volume: &Volume) -> Result<&'v Node, ApiErr
 /// Returns whether the volume has data that a user could still choose to keep.
 pub fn has_available_data(view: &View, volume: &Volume) -> bool {
     ready_owner(view, volume).is_ok() || !volume.conflicts.is_empty()
+}
+
+/// Rejects the replacement of data that a task on a down node may still be writing to, unless the
+/// user has stated that the node is off. Confirming the replacement does not state that.
+pub fn check_not_served(view: &View, volume: &Volume, node_is_off: bool) -> Result<(), ApiError> {
+    if node_is_off || !may_still_serve(view, volume) {
+        return Ok(());
+    }
+    Err(ApiError::Conflict(format!(
+        "node {} is down, but its task may still be serving clients from volume {}: start the \
+         node's daemon, or turn the host off and use --node-is-off",
+        volume.hostname,
+        volume.name()
+    )))
 }
 
 fn ready_owner<'v>(view: &'v View, volume: &Volume) -> Result<&'v Node, ApiError> {

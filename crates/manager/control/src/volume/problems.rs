@@ -11,6 +11,7 @@ use swarm_api::{
     Node, NodeAvailability, TaskState, Volume, VolumeCondition, VolumeOperation,
     VolumeOperationKind, VolumePhase,
 };
+use swarm_orchestrator::volume::remedy::{has_backup, replace_data};
 use swarm_orchestrator::volume::returned_node::reverted_owner;
 use swarm_orchestrator::volume::users::VolumeUsers;
 use swarm_orchestrator::volume::{advice_to_wait, failover, rejoin_remedy, unavailable_reason};
@@ -136,9 +137,10 @@ fn check_availability(view: &View, volume: &Volume, report: &mut Report) {
     } else if failover::is_advisable(view, volume) {
         format!("{alternative}run 'swarmctl volume failover {name}'")
     } else if copies::has_alternative(view, volume) {
-        format!("{alternative}choose from 'swarmctl volume copy ls {name}', or restore a backup")
+        let restore = if has_backup(volume) { ", or restore a backup" } else { "" };
+        format!("{alternative}choose from 'swarmctl volume copy ls {name}'{restore}")
     } else {
-        format!("{alternative}run 'swarmctl volume restore {name}'")
+        format!("{alternative}{}", replace_data(view, volume))
     };
 
     // The reason that the volume's tasks show has its own remedy, which would be repeated here.

@@ -523,12 +523,26 @@ fn succeed(pass: &Pass<'_>, volume: &mut Volume) {
             let status = volume.backup.get_or_insert_default();
             status.verified_at = Some(pass.now.into());
             status.verify_error.clear();
+            record_verified_backup(pass, volume, &operation);
             record_loaded_dump(pass, volume, &operation);
         }
     }
 
     let no_error = "";
     volume.end_operation(VolumePhase::Succeeded, no_error, pass.now);
+}
+
+/// Protects the backup of a successful verification from retention. Retention does not read the
+/// contents of files, so each later backup may be corrupt without any sign of it.
+fn record_verified_backup(pass: &Pass<'_>, volume: &mut Volume, operation: &VolumeOperation) {
+    let Some(backup) = operation.progress.as_ref().and_then(|p| p.backup.as_ref()) else { return };
+
+    // A backup in another target than the policy's, or a shrunk one, must not take the protection.
+    let has_policy = !operation.service.is_empty();
+    let is_in_target = !has_policy || uses_declared_target(pass, volume.name(), operation);
+    if is_in_target && backup.shrunk_from_bytes == 0 {
+        volume.verified_backup_id.clone_from(&backup.id);
+    }
 }
 
 /// Protects the backup of a successful verification or restore from retention, if its dump was loaded.

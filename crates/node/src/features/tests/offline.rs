@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use futures::future::BoxFuture;
-use swarm_backup::{BackupReader, RepositoryClient, RepositoryError};
+use swarm_backup::{BackupReader, RepositoryClient, RepositoryError, StorageKind};
 use swarm_control::image_query::ImageQuery;
 use swarm_notifications::{SendError, WebhookSender};
 use swarm_registry::ImageRegistry;
@@ -96,6 +96,13 @@ impl ScannerHost for Offline {
 
 impl RepositoryClient for Offline {
     fn list_volumes<'a>(&'a self, _: &'a BackupRepository) -> BoxFuture<'a, Outcome<Vec<String>>> {
+        Box::pin(async move { fail() })
+    }
+
+    fn examine_storage<'a>(
+        &'a self,
+        _: &'a BackupRepository,
+    ) -> BoxFuture<'a, Outcome<StorageKind>> {
         Box::pin(async move { fail() })
     }
 

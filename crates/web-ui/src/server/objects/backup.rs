@@ -14,8 +14,9 @@ use swarm_rpc::{
 
 use super::backup_target;
 use super::context::{Context, Panel};
-use super::control::{FormButton, field, may_access_volume, optional_field};
+use super::control::{FormButton, checkbox, field, may_access_volume, optional_field};
 use super::table::{ACTIONS, ago, link, section, table, text};
+use crate::permissions::Permissions;
 use crate::server::error::HttpError;
 use crate::server::fragment_response;
 use crate::view::format::{format_size, time_element};
@@ -50,8 +51,8 @@ pub async fn overview(context: Context) -> Panel {
             }
         } @else { (table(headers, rows)) }
         (section("Targets", &table(
-            ["Target", "Location", "Last cluster snapshot"],
-            targets.iter().map(target_row),
+            ["Target", "Location", "Last cluster snapshot", ACTIONS],
+            targets.iter().map(|target| target_row(target, &context.permissions)),
         )))
         @if context.permissions.is_admin() { div.actions { (backup_target::create_button("")) } }
         @if context.permissions.may_operate() {
@@ -92,12 +93,13 @@ fn volume_row(summary: &VolumeSummary, targets: &[BackupTarget]) -> [Html; 7] {
     ]
 }
 
-fn target_row(target: &BackupTarget) -> [Html; 3] {
+fn target_row(target: &BackupTarget, permissions: &Permissions) -> [Html; 4] {
     let snapshot = html! {
         (ago(target.last_snapshot.as_ref().and_then(|backup| backup.created_at.as_ref())))
         @if !target.snapshot_error.is_empty() { " " span.reason { (target.snapshot_error) } }
     };
-    [text(&target.name), text(&target.url), snapshot]
+    let controls = html! { @if permissions.is_admin() { (backup_target::controls(target)) } };
+    [text(&target.name), text(&target.url), snapshot, controls]
 }
 
 /// Renders the button that backs up a volume, if the volume is available and there is a target.
@@ -142,10 +144,14 @@ pub async fn list(context: Context, Path(name): Path<String>) -> Panel {
     }
     let lists = join_all(requests).await;
 
+    let request = ListVolumesRequest { name: name.clone(), cursor: None };
+    let summaries = call!(context.client, list_volumes, request)?.volumes;
+    let is_unavailable = summaries.iter().any(|summary| !summary.unavailable_reason.is_empty());
+
     Ok(fragment_response(html! {
         @for (target, backups) in targets.iter().zip(&lists) {
             (section(&format!("Backups in {}", target.name), &match backups {
-                Ok(backups) => backup_table(&name, &target.name, backups),
+                Ok(backups) => backup_table(&name, &target.name, backups, is_unavailable),
                 Err(error) => html! { p.notice.warning { (error.to_string()) } },
             }))
         }
@@ -165,7 +171,7 @@ async fn read_backups(
     Ok(call!(client, list_backups, request)?.backups)
 }
 
-fn backup_table(volume: &str, target: &str, backups: &[Backup]) -> Html {
+fn backup_table(volume: &str, target: &str, backups: &[Backup], is_unavailable: bool) -> Html {
     if backups.is_empty() {
         return html! { p.muted { "No backups yet." } };
     }
@@ -177,14 +183,14 @@ fn backup_table(volume: &str, target: &str, backups: &[Backup]) -> Html {
             text(&format_size(backup.size_bytes)),
             text(backup.consistency().name()),
             text(&backup.hostname),
-            restore_button(volume, target, backup),
+            restore_button(volume, target, backup, is_unavailable),
         ]
     });
     let headers = ["Backup", "Created", "Size", "Consistency", "Node", ACTIONS];
     table(headers, rows)
 }
 
-fn restore_button(volume: &str, target: &str, backup: &Backup) -> Html {
+fn restore_button(volume: &str, target: &str, backup: &Backup, is_unavailable: bool) -> Html {
     let title = format!("Restore backup {}", id::short(&backup.id));
     let url = "/backups/restore".to_owned();
     FormButton { verb: "Restore", title: &title, url, class: "danger" }.render(&html! {
@@ -196,6 +202,9 @@ fn restore_button(volume: &str, target: &str, backup: &Backup) -> Html {
         input type="hidden" name="target" value=(target);
         input type="hidden" name="backup" value=(backup.id);
         (optional_field("New volume", "to", "Optional. Restores into a new volume instead."))
+        @if is_unavailable {
+            (checkbox("The volume's node is turned off (--node-is-off)", "node_is_off"))
+        }
     })
 }
 
@@ -209,6 +218,7 @@ pub struct BackupForm {
     backup: String,
     /// Name of the volume to create from the backup.
     to: String,
+    node_is_off: bool,
 }
 
 /// Starts a backup.
@@ -221,13 +231,20 @@ pub async fn create(context: Context, Form(form): Form<BackupForm>) -> Result<St
 
 /// Starts a restore. Another volume than the backup's is only created, and never replaced.
 pub async fn restore(context: Context, Form(form): Form<BackupForm>) -> Result<String, HttpError> {
-    let BackupForm { volume, target, backup: backup_id, to } = form;
+    let BackupForm { volume, target, backup: backup_id, to, node_is_off } = form;
     let to = to.trim().to_owned();
     let message = format!("Restoring {}", if to.is_empty() { &volume } else { &to });
     // The user has confirmed the replacement in the dialog.
     let force = to.is_empty();
-    let request =
-        RestoreVolumeRequest { volume, target, to, backup_id, force, ..Default::default() };
+    let request = RestoreVolumeRequest {
+        volume,
+        target,
+        to,
+        backup_id,
+        force,
+        node_is_off,
+        ..Default::default()
+    };
 
     let reader = context.client.clone().with_attempt_timeout(REPOSITORY_TIMEOUT);
     call!(reader, restore_volume, request)?;

@@ -39,15 +39,15 @@ pub async fn details(context: Context, Path(name): Path<String>) -> Panel {
             div.overview { (controls(&context, &cluster, summary, &summaries, &targets)) }
         }
         @if targets.is_empty() { (backup_target::introduction(&context.permissions)) }
-        @else { (backups_panel(&name, summaries.iter().find_map(|summary| summary.volume.as_ref()))) }
+        @else { (backups_panel(&name, summaries.iter().find(|summary| summary.volume.is_some()))) }
         @for volume in summaries.iter().flat_map(|summary| &summary.volume) {
             (history(&cluster, volume))
         }
     }))
 }
 
-/// Renders the volumes that the services of a stack use or that are named after the stack, each
-/// with its backups.
+/// Renders the volumes that the services of a stack use or that are named after the stack, and
+/// the unused volumes that were restored from them, each with its backups.
 pub async fn of_stack(context: Context, Path(stack): Path<String>) -> Panel {
     let summaries = call!(context.client, list_volumes, ListVolumesRequest::default())?.volumes;
     let targets = backup::targets(&context).await?;
@@ -59,6 +59,9 @@ pub async fn of_stack(context: Context, Path(stack): Path<String>) -> Panel {
         summary.services.iter().any(is_in_stack)
             || owning_stack(&context.permissions, &cluster, &summary.name) == Some(&stack)
     });
+    let copies: Vec<&VolumeSummary> =
+        summaries.iter().filter(|s| is_unused_copy(s, &own)).collect();
+    own.extend(copies);
 
     let hint = "This stack has no volumes. To keep the data of a service, add a named volume:";
     let example = "services:\n  db:\n    volumes: [data:/var/lib/mysql]\nvolumes:\n  data:";
@@ -69,17 +72,35 @@ pub async fn of_stack(context: Context, Path(stack): Path<String>) -> Panel {
             section.panel #{ "volume-" (summary.node_id) "-" (summary.name) } {
                 h2 { (link("volume", &summary.name)) }
                 div.overview { (controls(&context, &cluster, summary, &summaries, &targets)) }
-                @if !targets.is_empty() { (backups_panel(&summary.name, summary.volume.as_ref())) }
+                @if !targets.is_empty() { (backups_panel(&summary.name, Some(summary))) }
             }
         }
     }))
 }
 
+/// Returns whether `summary` is a further volume without users, into which a backup of one of the
+/// `sources` is or was restored.
+fn is_unused_copy(summary: &VolumeSummary, sources: &[&VolumeSummary]) -> bool {
+    let is_source = |name: &str| sources.iter().any(|source| source.name == name);
+    let mut operations =
+        summary.volume.iter().flat_map(|volume| volume.operation.iter().chain(&volume.history));
+
+    summary.services.is_empty()
+        && !is_source(&summary.name)
+        && operations.any(|operation| is_source(&operation.source_volume))
+}
+
 /// Renders the panel that lists the backups of a volume. Listing reads the repositories, so the
-/// panel is reloaded only when its URL changes, which is after a new backup.
-fn backups_panel(name: &str, volume: Option<&Volume>) -> Html {
+/// panel is reloaded only when its URL changes, which is after a new backup or a change of the
+/// volume's availability.
+fn backups_panel(name: &str, summary: Option<&VolumeSummary>) -> Html {
+    let volume = summary.and_then(|summary| summary.volume.as_ref());
+    let is_available = summary.is_none_or(|summary| summary.unavailable_reason.is_empty());
     let last = volume.and_then(|volume| volume.backup.as_ref()?.last.as_ref());
-    let query = [("last", last.map_or("", |backup| &backup.id))];
+    let query = [
+        ("last", last.map_or("", |backup| &backup.id)),
+        ("available", if is_available { "1" } else { "0" }),
+    ];
     let url = api_path(&["panel", "backups", "volume", name], &query);
     html! { div.object-panel.backups #{ "backups-" (name) } data-once data-load=(url) {} }
 }

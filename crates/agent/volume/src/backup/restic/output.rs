@@ -46,9 +46,6 @@ pub enum Message {
         snapshot_id: Option<String>,
         #[serde(default)]
         data_added_packed: u64,
-        /// Set by `restic check`.
-        #[serde(default)]
-        num_errors: u64,
     },
     ExitError {
         message: String,

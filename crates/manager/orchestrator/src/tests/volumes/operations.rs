@@ -42,6 +42,23 @@ fn online_backup_and_verification_do_not_stop_the_task() {
 }
 
 #[test]
+fn verification_protects_its_backup_unless_it_has_shrunk() {
+    let mut world = world_with_db(|_| {});
+    for (id, shrunk_from_bytes) in [("complete", 0), ("shrunk", 100)] {
+        world.start_operation("data", Kind::Verify, "a");
+        let backup = swarm_api::Backup { id: id.into(), shrunk_from_bytes, ..Default::default() };
+        world.edit_volume("data", |volume| {
+            let progress = volume.operation.as_mut().unwrap().progress.get_or_insert_default();
+            progress.set_stage(VolumeStage::Finished);
+            progress.backup = Some(backup.clone());
+        });
+        world.run_passes();
+        assert_eq!(world.phase("data"), VolumePhase::Succeeded);
+        assert_eq!(world.volume("data").verified_backup_id, "complete");
+    }
+}
+
+#[test]
 fn drain_waits_for_a_backup_and_cancels_a_verification() {
     for (kind, outcome) in
         [(Kind::Backup, VolumePhase::Succeeded), (Kind::Verify, VolumePhase::Canceled)]

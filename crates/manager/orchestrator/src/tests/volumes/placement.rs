@@ -79,11 +79,14 @@ fn task_returns_to_its_volume() {
 
 #[test]
 fn task_is_pending_while_its_volume_is_unavailable() {
-    let options = "run 'swarmctl volume restore data' or 'swarmctl volume abandon data'";
+    let options = "run 'swarmctl volume abandon data' to start empty, because no backup is known";
     let cases: [Case; 4] = [
-        ("volume data is on node a, which is down: wait for the node, or OPTIONS", |world| {
-            world.set_node_state("a", NodeState::NodeDown);
-        }),
+        (
+            "volume data is on node a, which is down: wait for the node, or make sure that the \
+             host is turned off and run 'swarmctl volume abandon --node-is-off data' to start \
+             empty, because no backup is known",
+            |world| world.set_node_state("a", NodeState::NodeDown),
+        ),
         ("volume data is on node a, which was removed: OPTIONS", |world| world.remove::<Node>("a")),
         ("volume data is missing from node a: OPTIONS", |world| {
             world.edit_volume("data", |volume| volume.set_condition(VolumeCondition::Missing));

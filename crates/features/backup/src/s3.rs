@@ -1,5 +1,7 @@
-//! The one S3 request that restic does not make for us: [ListObjectsV2], with [Signature Version 4].
+//! The S3 requests that restic does not make for us: [ListObjectsV2] and [GetBucketVersioning], with
+//! [Signature Version 4].
 //!
+//! [GetBucketVersioning]: https://docs.aws.amazon.com/AmazonS3/latest/API/API_GetBucketVersioning.html
 //! [ListObjectsV2]: https://docs.aws.amazon.com/AmazonS3/latest/API/API_ListObjectsV2.html
 //! [Signature Version 4]: https://docs.aws.amazon.com/AmazonS3/latest/API/sig-v4-header-based-auth.html
 
@@ -22,7 +24,7 @@ const MAX_PAGES: usize = 100;
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
 /// Client for one bucket.
-pub(super) struct Bucket {
+pub(crate) struct Bucket {
     client: Client,
     url: Url,
     region: String,
@@ -54,7 +56,7 @@ impl Bucket {
         let mut token: Option<String> = None;
 
         for _ in 0..MAX_PAGES {
-            let page = self.get(&listing_query(dir, token.as_deref())).await?;
+            let page = self.get(&listing_query(dir, token.as_deref()), "ListBucketResult").await?;
             names.extend(directory_names(&page));
 
             token = elements(&page, "NextContinuationToken").next().map(str::to_owned);
@@ -65,7 +67,15 @@ impl Bucket {
         Err(format!("the listing of the bucket has more than {MAX_PAGES} pages").into())
     }
 
-    async fn get(&self, query: &str) -> Result<String, AccessError> {
+    /// Returns whether the bucket keeps the earlier versions of deleted and overwritten objects.
+    pub async fn is_versioned(&self) -> Result<bool, AccessError> {
+        // A signed query has "=" even after a parameter without a value.
+        let response = self.get("versioning=", "VersioningConfiguration").await?;
+        Ok(is_versioning_enabled(&response))
+    }
+
+    /// Returns the response to `query`, which must have the XML element `root`.
+    async fn get(&self, query: &str, root: &str) -> Result<String, AccessError> {
         let mut url = self.url.clone();
         url.set_query(Some(query));
 
@@ -84,7 +94,7 @@ impl Bucket {
         if !status.is_success() {
             return Err(describe_failure(status, &body).into());
         }
-        if !body.contains("<ListBucketResult") {
+        if !body.contains(&format!("<{root}")) {
             return Err("the server does not respond like an S3 server".into());
         }
         Ok(body)
@@ -119,6 +129,11 @@ impl Bucket {
             hex::encode(sign(&key, &text))
         )
     }
+}
+
+/// The status is `Suspended` after versioning was turned off, and absent if it never was on.
+fn is_versioning_enabled(response: &str) -> bool {
+    elements(response, "Status").any(|status| status.trim() == "Enabled")
 }
 
 /// Returns the query for one page of the listing of `dir`, sorted by parameter.
@@ -204,6 +219,14 @@ mod tests {
         let header = bucket.authorization(&bucket.url, &time);
         let expected = "34b48302e7b5fa45bde8084f4b7868a86f0a534bc59db6670ed5711ef69dc6f7";
         assert!(header.ends_with(expected), "{header}");
+    }
+
+    #[test]
+    fn suspended_versioning_is_no_protection() {
+        let response = |body| format!("<VersioningConfiguration>{body}</VersioningConfiguration>");
+        assert!(is_versioning_enabled(&response("<Status>Enabled</Status>")));
+        assert!(!is_versioning_enabled(&response("<Status>Suspended</Status>")));
+        assert!(!is_versioning_enabled(&response("<MfaDelete>Enabled</MfaDelete>")));
     }
 
     #[test]
