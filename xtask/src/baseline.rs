@@ -1,11 +1,13 @@
 //! `cargo xtask baseline`: records the formats of a release, with which the tests compare all later
 //! commits. See `tests/fixtures/baseline/README.md`.
 
+mod interface;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Result, bail, ensure};
 
 use crate::compiler::Compiler;
 use crate::setup::{self, tools};
@@ -18,34 +20,44 @@ const EMPTY_EXEMPTIONS: &str = "\
 # has a name, such as NodeStatus.message, and the reason why an older version may drop it.
 ";
 
-#[derive(Default)]
-struct Options {
-    /// Prebuilt binaries that write the state fixture.
-    bin_dir: Option<PathBuf>,
-    /// Whether the version is unreleased, so that its baseline may be recorded again.
-    replace: bool,
-}
+/// Updates `SHA256SUMS` for the version `$1`. The lines of earlier state fixtures and configuration
+/// files are copied, so that a change of those files remains an error.
+const FREEZE_SCRIPT: &str = r#"
+    earlier=$(grep -v '  baseline/' SHA256SUMS)
+    new=$(sha256sum baseline/helpers/* baseline/interface.txt baseline/schema.binpb \
+        baseline/version "config/$1.toml" "state/$1.tar.gz")
+    printf '%s\n' "$earlier" "$new" | LC_ALL=C sort -k 2 >SHA256SUMS"#;
 
 /// Replaces the baseline with the formats of the working tree, and adds a state fixture.
 pub fn run(args: &[String]) -> Result<()> {
-    let options = parse(args)?;
+    let bin_dir = match args {
+        [] => None,
+        [flag, dir] if flag == "--bin-dir" => Some(PathBuf::from(dir)),
+        _ => bail!("usage: cargo xtask baseline [--bin-dir DIR]"),
+    };
+
     let fixtures = std::path::absolute(workspace::root().join("tests/fixtures"))?;
     let archive = fixtures.join(format!("state/{VERSION}.tar.gz"));
     ensure!(
-        options.replace || !archive.exists(),
-        "version {VERSION} already has a baseline: raise the version in Cargo.toml, or use \
-         --replace if it has not been released"
+        !archive.exists(),
+        "version {VERSION} already has a baseline: raise the version in Cargo.toml"
+    );
+    ensure!(
+        fixtures.join(format!("config/{VERSION}.toml")).exists(),
+        "tests/fixtures/config/{VERSION}.toml is missing: copy the previous file, and add the new keys"
     );
     ensure!(setup::is_root()?, "baseline must be run as root to start a daemon in a lab");
 
     tools::install(&["buf", "busybox", "docker", "docker-engine", "iptables"])?;
-    let bin_dir = match options.bin_dir {
+    let bin_dir = match bin_dir {
         Some(bin_dir) => bin_dir,
         None => {
             setup::run(setup::Purpose::Test)?;
             Compiler::Rustc.build("--bins")?
         }
     };
+
+    let names = interface::list(&bin_dir)?;
 
     // This step is the most likely to fail, and then nothing has changed yet.
     process::run(Command::new(fixtures.join("state/create.sh")).arg(bin_dir).arg(archive))?;
@@ -54,25 +66,21 @@ pub fn run(args: &[String]) -> Result<()> {
     save_schema(&baseline.join("schema.binpb"))?;
     copy_files(&fixtures.join("helpers"), &baseline.join("helpers"))?;
     fs::write(baseline.join("exemptions.txt"), EMPTY_EXEMPTIONS)?;
+    fs::write(baseline.join("interface.txt"), names)?;
     fs::write(baseline.join("version"), format!("{VERSION}\n"))?;
+    process::capture(
+        Command::new("sh").args(["-ec", FREEZE_SCRIPT, "freeze", VERSION]).current_dir(&fixtures),
+    )?;
 
     println!("Recorded the baseline of {VERSION}. Commit the changes in tests/fixtures.");
     Ok(())
 }
 
-fn parse(args: &[String]) -> Result<Options> {
-    let mut options = Options::default();
-    let mut args = args.iter();
-    while let Some(flag) = args.next() {
-        match flag.as_str() {
-            "--replace" => options.replace = true,
-            "--bin-dir" => {
-                options.bin_dir = Some(args.next().context("--bin-dir requires a value")?.into());
-            }
-            _ => bail!("expected --bin-dir or --replace, but got {flag}"),
-        }
-    }
-    Ok(options)
+/// `cargo xtask interface DIR`: prints the names that [`run`] would record for the binaries in `DIR`.
+pub fn print_interface(args: &[String]) -> Result<()> {
+    let [bin_dir] = args else { bail!("usage: cargo xtask interface DIR") };
+    print!("{}", interface::list(Path::new(bin_dir))?);
+    Ok(())
 }
 
 fn save_schema(file: &Path) -> Result<()> {

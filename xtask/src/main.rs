@@ -75,9 +75,11 @@ usage: cargo xtask COMMAND
   release index --keys FILE
                      Only regenerate the apt and dnf repositories of a site
                      [--output DIR] [--site-url URL] [--security-contact URI]
-  baseline [--bin-dir DIR] [--replace]
-                     Record the schema, state and helper messages of a release, which later
-                     commits must remain compatible with (requires root)
+  baseline [--bin-dir DIR]
+                     Record the schema, state, helper messages and interface of a release,
+                     which later commits must remain compatible with (requires root)
+  interface DIR      List the commands and flags of the binaries in DIR, the Compose keys and
+                     the labels
   bench [CASE…] [-- ARGUMENT…]
                      Compare speed and memory with Docker, and update docs/benchmarks.md; or
                      run only some of the cases and groups that --list shows (requires root)
@@ -137,6 +139,7 @@ fn run(args: &[String]) -> Result<()> {
             | "crash"
             | "docker-py"
             | "fuzz"
+            | "interface"
             | "sim"
             | "soak"
             | "vm"
@@ -158,6 +161,7 @@ fn run(args: &[String]) -> Result<()> {
         "qualify" => qualify::run(rest),
         "release" => release::run(rest),
         "baseline" => baseline::run(rest),
+        "interface" => baseline::print_interface(rest),
         "bench" => bench::run(rest),
         "chaos" => chaos::run(rest),
         "conformance" => conformance::run(rest),

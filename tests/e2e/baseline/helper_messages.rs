@@ -12,6 +12,8 @@ use serde_json::Value;
 use swarm_shim::{exit, wire};
 use swarm_supervisor::socket_keeper;
 
+use super::extends;
+
 /// Decodes a message, and encodes it again.
 type RoundTrip = fn(Value) -> serde_json::Result<Value>;
 
@@ -61,19 +63,6 @@ fn variants(round_trip: RoundTrip) -> Vec<String> {
     let error = round_trip("?".into()).unwrap_err().to_string();
     let Some(list) = error.strip_prefix("unknown variant `?`") else { return Vec::new() };
     list.split('`').skip(1).step_by(2).map(str::to_owned).collect()
-}
-
-/// Returns whether `new` has everything that `old` has. Its objects may have more fields.
-fn extends(new: &Value, old: &Value) -> bool {
-    match (new, old) {
-        (Value::Object(new), Value::Object(old)) => {
-            old.iter().all(|(key, old)| new.get(key).is_some_and(|new| extends(new, old)))
-        }
-        (Value::Array(new), Value::Array(old)) => {
-            new.len() == old.len() && new.iter().zip(old).all(|(new, old)| extends(new, old))
-        }
-        _ => new == old,
-    }
 }
 
 #[test]

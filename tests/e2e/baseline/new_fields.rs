@@ -3,6 +3,9 @@
 //! Adding a field is compatible on the wire, so `buf` accepts it. An older manager would drop the
 //! field from its replica, and serve that state once it is the leader. New enum values in requests
 //! need an exemption too, because an older daemon rejects only unknown fields.
+//!
+//! `buf` also accepts the removal of a field whose number is reserved. That drops the values which
+//! users have stored, so the field needs an exemption that names its migration.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -165,6 +168,8 @@ impl Comparison {
         let mut violations = Vec::new();
         let Additions { mut fields, mut enum_values } = self.additions(&[LOG_ENTRY]);
         let spec_fields = self.additions(&[SERVICE_SPEC]).fields;
+        let removals = self.released.additions_since(&self.current, &[LOG_ENTRY]);
+        let mut removed = &removals.fields | &removals.enum_values;
 
         let requests: Vec<&str> = methods().iter().map(|method| method.request_type).collect();
         enum_values.extend(self.additions(&requests).enum_values);
@@ -185,13 +190,16 @@ impl Comparison {
             if spec_fields.contains(name) {
                 violations.push(format!("{name} is part of a service spec: give it a gate"));
             }
-            if !fields.remove(name) && !enum_values.remove(name) {
+            if !fields.remove(name) && !enum_values.remove(name) && !removed.remove(name) {
                 violations.push(format!("{name} needs no exemption: remove it"));
             }
         }
 
         for field in fields {
             violations.push(format!("{field} needs a feature gate or an exemption"));
+        }
+        for name in removed {
+            violations.push(format!("{name} was removed: add a migration and an exemption"));
         }
         // A gate is not enough: an older leader would accept the value from a newer client.
         for value in enum_values {
@@ -304,6 +312,20 @@ fn field_of_a_service_spec_cannot_be_exempted() {
         violations_since(released, "ContainerSpec.hostname Only a hint."),
         ["ContainerSpec.hostname is part of a service spec: give it a gate"]
     );
+}
+
+#[test]
+fn reports_a_removed_stored_field() {
+    let mut released = Schema::current();
+    let spec = released.messages.get_mut(".swarm.v1.FollowSpec").unwrap();
+    let name = Some("env".to_owned());
+    spec.field.push(FieldDescriptorProto { name, number: Some(6), ..Default::default() });
+
+    assert_eq!(
+        violations_since(released.clone(), ""),
+        ["FollowSpec.env was removed: add a migration and an exemption"]
+    );
+    assert!(violations_since(released, "FollowSpec.env Moved to Stack.variables.").is_empty());
 }
 
 #[test]
