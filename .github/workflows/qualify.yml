@@ -51,7 +51,7 @@ jobs:
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
-          # The benchmarks build an earlier commit.
+          # The gate and the benchmarks build the last release from the history.
           fetch-depth: 0
       - run: cargo xtask qualify --force "$SUITE"
       # The page records the seed that reproduces a failure.

@@ -65,6 +65,7 @@ mod images;
 mod ingress;
 mod jobs;
 mod lab;
+mod last_release;
 mod lifecycle;
 mod local_networks;
 mod logs;

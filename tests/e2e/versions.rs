@@ -1,4 +1,5 @@
-//! Nodes and clients of different versions, before and after the finalization of an upgrade.
+//! The rules that admit or reject a version, before and after the finalization of an upgrade. The
+//! versions are copies of one build. `last_release` tests that different builds work together.
 
 use std::fs;
 use std::path::Path;
@@ -21,7 +22,7 @@ exec @DEFAULT@ "$@"
 
 #[test]
 #[ignore = "needs root"]
-fn upgrade_can_be_undone_until_it_is_finalized() {
+fn finalization_needs_every_node_and_excludes_the_old_version() {
     let old_version = MinorVersion::of_binary();
     let new_version = old_version.next();
     let old = binary("swarmd");
@@ -33,29 +34,16 @@ fn upgrade_can_be_undone_until_it_is_finalized() {
     write_executable(&launcher_dir.path().join("swarmd"), launcher.as_bytes());
     let cluster = Cluster::with_binaries(1, 1, launcher_dir.path());
 
-    // A newer worker and a newer client work with an old manager.
-    install(&cluster, "w1", &new, new_version);
-    let create =
-        "service create --detach --name a --constraint node.role==worker busybox sleep 9999";
-    run_client(&cluster, &next.path("swarmctl"), create).ok();
-    cluster.wait_running("m1", "a", 1);
-    assert_contains(&cluster.ctl("m1", FINALIZE).failure(), "node w1");
     check_client_is_rejected(&cluster, new_version.next());
 
-    // An old worker and an old client work with a newer manager.
+    // The manager is old, and then the worker.
+    install(&cluster, "w1", &new, new_version);
+    assert_contains(&cluster.ctl("m1", FINALIZE).failure(), "node w1");
     install(&cluster, "w1", &old, old_version);
     install(&cluster, "m1", &new, new_version);
-    cluster.ctl("m1", &["service", "scale", "--detach", "a=2"]).ok();
-    cluster.wait_running("m1", "a", 2);
     assert_contains(&cluster.ctl("m1", FINALIZE).failure(), "node w1");
 
-    // The old manager can still use the state, although every node has run the new version.
     install(&cluster, "w1", &new, new_version);
-    install(&cluster, "m1", &old, old_version);
-    install(&cluster, "m1", &new, new_version);
-    wait_for_node(&cluster, "w1", new_version);
-    cluster.wait_running("m1", "a", 2);
-
     cluster.ctl("m1", FINALIZE).ok();
     for host in HOSTS {
         eventually("the node records the cluster version", || {

@@ -3,7 +3,7 @@
 //!
 //! - [`plan`]: the gate, and when the other suites run.
 //! - [`suite`]: the suites and the package that they test.
-//! - [`baseline`]: the earlier version with which the benchmarks compare it.
+//! - [`baseline`]: the last release, for upgrades and benchmarks.
 //! - [`sources`]: the commit to which a result belongs.
 //! - [`page`]: the results in `docs/qualification.md`, which are the only state.
 

@@ -19,10 +19,9 @@ const BREAK_TRAFFIC: &str = "nft 'add table inet broken; \
     add rule inet broken input meta l4proto udp drop'";
 const REPAIR_TRAFFIC: &str = "nft delete table inet broken 2>/dev/null";
 
-/// A directory of releases, which has that of the binaries under test from the start.
+/// A directory of releases, which has that of the old version from the start.
 pub struct Releases {
     pub old_version: String,
-    /// The next minor version.
     pub new_version: String,
     dir: TempDir,
     key: TemporaryKey,
@@ -30,10 +29,23 @@ pub struct Releases {
 }
 
 impl Releases {
+    /// Uses the binaries under test as the old version, and a copy as the next minor version.
     pub fn new() -> Self {
-        let new_version = format!("{}.0", MinorVersion::of_binary().next());
+        let next = format!("{}.0", MinorVersion::of_binary().next());
+        Self::between(&binary("swarmd"), version::binary(), next)
+    }
+
+    /// Uses the binaries in `old_dir` as the old version, and those under test as the new one.
+    pub fn after(old_dir: &Path) -> Self {
+        let old_daemon = old_dir.join("swarmd");
+        let output = Outcome::run(Command::new(&old_daemon).arg("--version")).ok();
+        let old_version = output.strip_prefix("swarmd ").unwrap();
+        Self::between(&old_daemon, old_version, version::binary().to_owned())
+    }
+
+    fn between(old_daemon: &Path, old_version: &str, new_version: String) -> Self {
         let releases = Self {
-            old_version: version::binary().to_owned(),
+            old_version: old_version.to_owned(),
             new_binaries: StampedBinaries::new(&new_version),
             new_version,
             dir: tempfile::tempdir().unwrap(),
@@ -41,7 +53,7 @@ impl Releases {
         };
 
         let old = &releases.old_version;
-        let script = format!("{REPAIR_TRAFFIC}\n{}", exec(&binary("swarmd")));
+        let script = format!("{REPAIR_TRAFFIC}\n{}", exec(old_daemon));
         releases.write(old, old, &script, &releases.key);
         releases
     }

@@ -1,7 +1,5 @@
-//! The earlier version with which the suite `benchmarks` compares the sources.
-//!
-//! Stored results depend on their machine, and even the lead over Docker changes with the CPU.
-//! The earlier version is therefore built and measured on this one.
+//! The binaries of the last release, built from the Git history. The suite `last-release` upgrades
+//! them, and `benchmarks` measures them, because stored results depend on their machine.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,12 +10,12 @@ use anyhow::{Context, Result, bail};
 use super::sources;
 use crate::{package, process, workspace};
 
-/// The last release. Until there is one, the commit of the results in `docs/benchmarks.md`.
-const COMMIT: &str = "8afafae69f6edf12e21ad85856a778c889e1b8d6";
+/// The commit of the last release.
+const COMMIT: &str = "030002c634f6846ba93c1f933b0ed730964c0354";
 
 /// Location of the baseline's sources during the build. Cargo applies the configuration of every
 /// parent directory, so it must be neither below this repository nor below one that all can write.
-const SOURCE_DIR: &str = "/var/cache/swarm-benchmark-baseline";
+const SOURCE_DIR: &str = "/var/cache/swarm-last-release";
 
 /// Builds the baseline's package, and returns the directory of its binaries. Later calls compile
 /// only what the toolchain or its settings have invalidated.

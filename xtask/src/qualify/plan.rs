@@ -19,6 +19,7 @@ pub const GATE_SUITES: &[&str] = &[
     "differential",
     "recipes",
     "upgrade",
+    "last-release",
     "crash-short",
     "chaos",
     "standby-short",

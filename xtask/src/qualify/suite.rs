@@ -52,6 +52,7 @@ pub const SUITES: &[Suite] = &[
     Suite { name: "standby", uses_seed: false, run: run_standby },
     Suite { name: "network-policy", uses_seed: true, run: run_network_policy },
     Suite { name: "upgrade", uses_seed: false, run: run_upgrade },
+    Suite { name: "last-release", uses_seed: false, run: run_last_release },
     Suite { name: "repositories", uses_seed: false, run: run_repositories },
     Suite { name: "clients", uses_seed: false, run: run_clients },
     Suite { name: "docker-lab", uses_seed: false, run: run_docker_lab },
@@ -180,6 +181,12 @@ fn run_network_policy(release: &Release, seed: u64) -> Result<()> {
 
 fn run_upgrade(release: &Release, _: u64) -> Result<()> {
     run_tests(release, "upgrade::", &[])
+}
+
+fn run_last_release(release: &Release, _: u64) -> Result<()> {
+    let old_dir = baseline::build()?;
+    let mut command = test_command(release, "last_release::", &["curl"])?;
+    process::run(command.env("SWARM_LAST_RELEASE_DIR", old_dir))
 }
 
 fn run_repositories(release: &Release, _: u64) -> Result<()> {
