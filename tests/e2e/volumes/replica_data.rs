@@ -44,6 +44,8 @@ fn image_volume_follows_replica(cluster: &Cluster) {
     ctl(cluster, "service rm shop_db");
     db.start(flags);
     db.write();
+    let hide = "service update -q --mount-add src=other,dst=/var/lib/postgresql/data shop_db";
+    assert_fails(cluster, hide, "--accept unmounted:/var/lib/postgresql/data");
     assert_fails(cluster, &format!("volume rm {}", &volumes[..64]), "in use by service shop_db");
 }
 
@@ -64,6 +66,9 @@ fn named_parent_and_bind_mount_hold_the_data(cluster: &Cluster) {
     bound.update();
     bound.write();
     assert_eq!(bound.host(), host);
+
+    let left = format!("--accept left-behind:{}", dir.path().display());
+    assert_fails(cluster, &format!("node update --availability drain {host}"), &left);
 
     ctl(cluster, &format!("node update --availability pause {host}"));
     exec(cluster, "bound", "kill -INT 1");

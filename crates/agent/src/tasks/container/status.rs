@@ -3,7 +3,7 @@
 use swarm_api::{ContainerStatus, Userns, sanitize};
 use swarm_engine::{ContainerState, ExitStatus, Phase};
 
-use super::{ContainerController, volumes};
+use super::ContainerController;
 use crate::tasks::controller::ControllerStatus;
 
 impl ContainerController {
@@ -68,6 +68,5 @@ fn container_status(container: &ContainerState) -> ContainerStatus {
         hostname: spec.effective_hostname(&container.id).to_owned(),
         userns: userns.into(),
         userns_fallback: spec.userns_fallback.clone(),
-        image_volumes: volumes::image_volumes(container),
     }
 }

@@ -1,36 +1,11 @@
 //! The named volumes of a task: waits for the managed ones, and records those that are created
 //! empty.
 
+use swarm_engine::EngineError;
 use swarm_engine::spec::{ContainerSpec, MountKind};
-use swarm_engine::{ContainerState, EngineError};
 
 use super::ContainerController;
 use crate::volumes::Waiting;
-
-/// Maximum total length of the reported image volumes, in bytes. The managers discard a container
-/// status that is too large.
-const MAX_IMAGE_VOLUMES_LEN: usize = 160;
-
-/// Returns the paths at which the container has an anonymous volume because its image declares one.
-pub(super) fn image_volumes(container: &ContainerState) -> Vec<String> {
-    let mut paths = Vec::new();
-    let mut total_len = 0;
-    for listed in container.mounts() {
-        let target = &listed.mount.target;
-        let is_requested = container.spec().mounts.iter().any(|mount| mount.target == *target);
-        if is_requested || !listed.mount.options.is_anonymous {
-            continue;
-        }
-
-        // The encoding adds three bytes to each path.
-        let path = target.display().to_string();
-        total_len += path.len() + 3;
-        if total_len <= MAX_IMAGE_VOLUMES_LEN {
-            paths.push(path);
-        }
-    }
-    paths
-}
 
 impl ContainerController {
     /// Waits until the copies to which the task is bound are usable.

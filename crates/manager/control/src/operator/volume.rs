@@ -28,7 +28,8 @@ impl OperatorAuthorizer<'_> {
         }
         self.check_trust_level(stack)?;
 
-        if !VolumeOwnership::new(self.view, stack).owns(name) {
+        let is_anonymous = volume.is_some_and(|volume| volume.anonymous.is_some());
+        if !is_anonymous && !VolumeOwnership::new(self.view, stack).owns(name) {
             let reason = format!("volume {name} does not belong to stack {stack}");
             return Err(out_of_scope(self.client, &reason));
         }
@@ -36,7 +37,8 @@ impl OperatorAuthorizer<'_> {
         // A service of another stack may mount this volume as `{{.Service.Name}}`, which has no
         // literal prefix to compare.
         for service in self.view.all::<Service>() {
-            if claim::find_mount(service, name).is_some()
+            if (claim::find_mount(service, name).is_some()
+                || volume.is_some_and(|volume| claim::uses(service, volume)))
                 && check_access(self.client, service).is_err()
             {
                 let reason = format!("volume {name} is used by service {}", service.name());
@@ -83,8 +85,13 @@ impl OperatorAuthorizer<'_> {
         Ok(())
     }
 
-    /// Returns the longest stack name that is a prefix of the volume's name, or an empty string.
+    /// Returns the longest stack name that is a prefix of the volume's name, or an empty string. An
+    /// anonymous volume belongs to the stack of its replica.
     fn owning_stack<'s>(&'s self, name: &str, volume: Option<&'s Volume>) -> &'s str {
+        if let Some(anonymous) = volume.and_then(|volume| volume.anonymous.as_ref()) {
+            return &anonymous.stack;
+        }
+
         let mut stacks: Vec<&str> = self.stacks().names().collect();
         // A removed stack is known only from the labels of its volumes.
         stacks.extend(volume.map(stack_name));

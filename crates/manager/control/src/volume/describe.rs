@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use swarm_api::Mount;
+use swarm_api::replica_data::{BIND_MOUNTS_LABEL, SHARED};
 use swarm_api::sanitize::escape_single_line;
 use swarm_api::size::format_decimal;
 use swarm_api::time::UnixTime;
@@ -120,6 +121,10 @@ pub fn summary(effect: &Effect) -> String {
             "a task of service {service} would leave node {node}, but its data in the {data} would \
              stay there"
         ),
+        EffectKind::IsUntracked => format!(
+            "a task of service {service} would be replaced without its data in the {data}, because \
+             the upgrade of the cluster is not finalized"
+        ),
         EffectKind::StartsEmpty { node } => format!(
             "service {service} would start with an empty {data}, because it cannot run on node \
              {node}, which has that volume"
@@ -155,6 +160,19 @@ fn advice(effect: &Effect) -> Vec<String> {
             "Two database servers on the same files corrupt them. If you have renamed the service, \
              remove {other} first, or deploy with --prune."
         ),
+        EffectKind::Unmounts { .. } if matches!(effect.data, Data::Anonymous(_)) => {
+            "The anonymous volume would be deleted after a day. To keep using it, remove the new \
+             mount. To move its data, mount the new volume at another path first, and copy the files."
+                .to_owned()
+        }
+        EffectKind::LeavesNode { .. } if matches!(effect.data, Data::Directory(_)) => format!(
+            "The cluster cannot move a directory. To let the task wait for the node, drain it with \
+             --maintenance. If all nodes have the files, add the service label \
+             {BIND_MOUNTS_LABEL}={SHARED}."
+        ),
+        EffectKind::IsUntracked => {
+            "Upgrade all nodes, and run 'swarmctl cluster upgrade finalize' first.".to_owned()
+        }
         EffectKind::Unmounts { .. } => {
             "The data is not deleted, but the service would start without it. To keep using it, \
              leave the source and the path of the mount unchanged."

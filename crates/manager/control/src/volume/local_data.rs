@@ -70,7 +70,7 @@ fn local_data(service: &Service, task: &Task) -> Vec<String> {
     for mount in mounts.filter(|mount| !mount.read_only) {
         let Some(data) = Data::of(service, mount, task.slot) else { continue };
         let is_local = match &data {
-            Data::Directory(_) => true,
+            Data::Directory(_) | Data::Anonymous(_) => true,
             Data::Volume(name) => {
                 claims.iter().any(|claim| claim.name == *name)
                     && task.volumes.iter().all(|binding| binding.name != *name)

@@ -11,6 +11,7 @@
 //! | `mounts` | Does each path still show the same data? |
 //! | `copies` | Is it clear which existing data becomes the managed volume? |
 //! | `eviction` | Must a task leave a node whose data does not follow it? |
+//! | `replica` | Does each replica keep its host directories and its anonymous volumes? |
 //! | `protection` | Do the backups and the standby copy continue? |
 //! | `replacement` | What has a simulated task found on its new node? |
 
@@ -21,6 +22,7 @@ mod eviction;
 mod mounts;
 mod protection;
 mod replacement;
+mod replica;
 mod writers;
 
 use std::cell::LazyCell;
@@ -68,6 +70,8 @@ pub enum EffectKind {
     Unmounts { target: String, successor: Option<Data> },
     /// A task must leave `node`, and the data stays there.
     LeavesNode { node: String },
+    /// A task is replaced, and the cluster version does not yet allow its data to follow.
+    IsUntracked,
     /// The data is on `node`, which the service cannot use, so the volume starts empty.
     StartsEmpty { node: String },
     /// Each of `nodes` has data under the name, and the tasks will use only one.
@@ -92,7 +96,7 @@ impl Effect {
             EffectKind::ExceedsNodeLimit { .. } => Danger::NodeLimit,
             EffectKind::JoinsWriter { .. } => Danger::SecondWriter,
             EffectKind::Unmounts { .. } => Danger::Unmounted,
-            EffectKind::LeavesNode { .. } => Danger::LeftBehind,
+            EffectKind::LeavesNode { .. } | EffectKind::IsUntracked => Danger::LeftBehind,
             EffectKind::StartsEmpty { .. } => Danger::Empty,
             EffectKind::AmbiguousCopy { .. } => Danger::OtherCopy,
             EffectKind::EndsBackups => Danger::NoBackups,
@@ -186,6 +190,7 @@ impl<'a> Change<'a> {
             }
         }
         effects.extend(eviction::find(self));
+        effects.extend(replica::find(self));
         effects
     }
 
@@ -222,6 +227,15 @@ impl<'a> Change<'a> {
             let replacement = replacements.iter().find(|(_, new)| new.id == stored.id);
             replacement.map_or(stored, |&(_, new)| new)
         })
+    }
+
+    /// Returns the nodes as they are after the change.
+    fn all_nodes(&self) -> Vec<&'a Node> {
+        let latest = |stored: &'a Node| {
+            let replacement = self.nodes.iter().find(|(_, new)| new.id == stored.id);
+            replacement.map_or(stored, |&(_, new)| new)
+        };
+        self.after.all::<Node>().map(latest).collect()
     }
 
     fn hostname(&self, node_id: &Id<Node>) -> String {

@@ -103,6 +103,18 @@ fn is_same_path(first: &str, second: &str) -> bool {
     Path::new(first) == Path::new(second)
 }
 
+/// Returns the paths that keep the service on the task's node, according to that node.
+pub(super) fn reported<'t>(service: &Service, task: &'t Task) -> Vec<&'t str> {
+    let Some((spec, data)) = task.spec.as_deref().zip(task.data()) else { return Vec::new() };
+    if !stays_with_directories(service) {
+        return Vec::new();
+    }
+
+    let is_local =
+        |mount: &&Mount| data.local_mounts.iter().any(|t| is_same_path(t, &mount.target));
+    mounts(spec).iter().filter(is_local).filter_map(writable_path).collect()
+}
+
 /// Records the directories that the service's latest task has used, and forgets those of the same
 /// path on other nodes.
 pub(crate) fn record(pass: &mut Pass<'_>, service_id: &Id<Service>) {
@@ -110,20 +122,18 @@ pub(crate) fn record(pass: &mut Pass<'_>, service_id: &Id<Service>) {
         return;
     };
     let Some(task) = latest_started(pass, service_id) else { return };
-    let (Some(spec), Some(data)) = (task.spec.as_deref(), task.data()) else { return };
-    if !anonymous::is_enabled(pass.view) {
+    let Some(spec) = task.spec.as_deref().filter(|_| task.data().is_some()) else { return };
+    let paths: Vec<&str> = mounts(spec).iter().filter_map(writable_path).collect();
+    if paths.is_empty() || !anonymous::is_enabled(pass.view) {
         return;
     }
 
+    let local = reported(service, task);
     let mut changed = Vec::new();
-    let paths = mounts(spec).iter().filter_map(|mount| Some((writable_path(mount)?, mount)));
-    let paths: Vec<(&str, bool)> = paths
-        .map(|(path, m)| (path, data.local_mounts.iter().any(|t| is_same_path(t, &m.target))))
-        .collect();
-    for node in pass.all_nodes().filter(|_| !paths.is_empty()) {
+    for node in pass.all_nodes() {
         let mut directories = node.host_directories.clone();
-        for &(path, _) in &paths {
-            let is_here = node.id == task.node_id && paths.contains(&(path, true));
+        for &path in &paths {
+            let is_here = node.id == task.node_id && local.contains(&path);
             let directory =
                 HostDirectory { service_name: service.name().into(), path: path.into() };
             set_recorded(pass.view, &mut directories, directory, is_here);

@@ -21,7 +21,16 @@ pub struct VolumeUsers<'v> {
 
 impl<'v> VolumeUsers<'v> {
     pub fn new(view: &'v View) -> Self {
-        Self::among(view.all::<Service>())
+        let mut users = Self::among(view.all::<Service>());
+        for volume in view.all::<Volume>() {
+            if let Some(anonymous) = &volume.anonymous
+                && let Some(service) = view.by_name::<Service>(&anonymous.service_name)
+                && anonymous.belongs_to(service)
+            {
+                users.by_name.entry(volume.copy_name()).or_default().push(service);
+            }
+        }
+        users
     }
 
     pub(super) fn among(services: impl Iterator<Item = &'v Service>) -> Self {
@@ -91,6 +100,14 @@ fn numbers_in(name: &str) -> Vec<u64> {
 /// Returns why the tasks of `service` mount the volume `name` without being bound to it, or `None`
 /// if they are bound.
 pub fn unbound_reason(view: &View, service: &Service, name: &str) -> Option<String> {
+    let is_anonymous = view.by_name::<Volume>(name).is_some_and(|v| v.anonymous.is_some());
+    if is_anonymous && service.is_global() {
+        return Some(format!(
+            "it belongs to the global service {} on its node",
+            service.spec_name()
+        ));
+    }
+
     let mut claims = slot_claims(view, service, name).into_iter().flatten();
     let is_managed = view.by_name::<Volume>(name).is_some();
     let is_bound = claims.any(|claim| {

@@ -6,6 +6,7 @@ use swarm_api::volume::MAINTENANCE_LABEL;
 
 use super::*;
 use crate::testing::events::{NODES, config_with_cases};
+use crate::volume::effect::{Acceptance, Change};
 
 mod nodes;
 
@@ -22,6 +23,57 @@ fn set_maintenance(world: &World, node: &str) {
 fn take_down(world: &World, node: &str, is_planned: bool) {
     world.edit::<Node>(node, |n| n.description.as_mut().unwrap().shutting_down = is_planned);
     world.set_node_state(node, NodeState::NodeDown);
+}
+
+/// Returns the names of the effects that prevent a change, which is not committed.
+fn rejected(world: &mut World, change: impl FnOnce(&World)) -> Vec<String> {
+    let before = world.store.view();
+    change(world);
+    let after = world.store.view();
+    world.store = Store::from_view(&before);
+
+    let unaccepted = Change::between(&before, &after).unaccepted(&Acceptance::default());
+    unaccepted.iter().map(|item| item.name.to_string()).collect()
+}
+
+#[test]
+fn change_that_leaves_a_directory_needs_an_acceptance() {
+    const LEFT: [&str; 1] = ["left-behind:/srv/db"];
+    let mut nodes = Nodes::new(Program::Stateless, |spec| add_mount(spec, BIND));
+    let world = &mut nodes.world;
+    let drain = |world: &World| world.set_availability("a", NodeAvailability::Drain);
+
+    assert_eq!(rejected(world, drain), LEFT);
+    assert_eq!(rejected(world, |w| w.update_service("db", |s| constrain(s, "node.id!=a"))), LEFT);
+    assert_eq!(rejected(world, |w| set_maintenance(w, "a")), [""; 0]);
+    assert_eq!(rejected(world, |w| w.set_availability("b", NodeAvailability::Drain)), [""; 0]);
+
+    world.scale("db", 0);
+    assert_eq!(rejected(world, drain), [""; 0]);
+    drain(world);
+    assert_eq!(rejected(world, |w| w.scale("db", 1)), LEFT);
+}
+
+#[test]
+fn mount_over_an_anonymous_volume_with_data_needs_an_acceptance() {
+    for (program, mount, expected) in [
+        (Program::Database, "src=named,target=/data", &["unmounted:/data"][..]),
+        (Program::Database, "type=tmpfs,target=/data", &["unmounted:/data"]),
+        (Program::Database, "target=/data", &[]),
+        (Program::Database, "src=named,target=/other", &[]),
+        (Program::Stateless, "src=named,target=/data", &[]),
+    ] {
+        let mut nodes = Nodes::new(program, |_| {});
+        let add = |spec: &mut ServiceSpec| {
+            let container = task_template(spec).container.as_mut().unwrap();
+            container.mounts.push(mount::parse_csv(mount).unwrap());
+        };
+        assert_eq!(
+            rejected(&mut nodes.world, |w| w.update_service("db", add)),
+            expected,
+            "{mount}"
+        );
+    }
 }
 
 #[test]
@@ -144,6 +196,8 @@ fn tasks_of_an_older_cluster_keep_running_and_get_their_volumes_when_it_is_final
     nodes.settle();
     let tasks = nodes.world.active_tasks(&nodes.id);
     assert_eq!(nodes.volumes(), []);
+    let effects = rejected(&mut nodes.world, |world| world.set_image("db", "app:2"));
+    assert_eq!(effects, ["left-behind:/data", "left-behind:/srv/db"]);
 
     nodes.world.edit::<Cluster>("cluster", |cluster| cluster.cluster_version = "0.2".into());
     nodes.world.run_passes();
@@ -287,5 +341,30 @@ proptest! {
         nodes.settle();
         prop_assert_eq!(nodes.world.running_count(&nodes.id), 1);
         prop_assert!(nodes.volumes().len() <= 3, "{:#?}", nodes.volumes());
+    }
+
+    #[test]
+    fn replica_leaves_its_directory_only_as_accepted(
+        events in prop::collection::vec(event(), 1..25),
+    ) {
+        let mut nodes = Nodes::new(Program::Stateless, |spec| add_mount(spec, BIND));
+        for (index, event) in events.into_iter().enumerate() {
+            let before = nodes.world.store.view();
+            let id = nodes.id.clone();
+            apply(&mut nodes, index, event);
+
+            let after = nodes.world.store.view();
+            if !Change::between(&before, &after).unaccepted(&Acceptance::default()).is_empty() {
+                nodes.world.store = Store::from_view(&before);
+                nodes.id = id;
+            }
+            if nodes.world.get_service(&nodes.id).replicas() > Some(1) {
+                break;
+            }
+
+            let view = nodes.world.store.view();
+            let mut tasks = view.all::<Task>();
+            prop_assert!(tasks.all(|task| task.node_id.is_empty() || task.node_id == "a"));
+        }
     }
 }

@@ -22,6 +22,8 @@ pub enum Data {
     Volume(String),
     /// The source of a bind mount.
     Directory(String),
+    /// The anonymous volumes that the replicas have at this path in the container.
+    Anonymous(String),
 }
 
 impl Data {
@@ -35,15 +37,19 @@ impl Data {
                 source().map(Self::Volume)
             }
             mount::Type::Bind if may_hold_data(&mount.source) => {
-                source().map(|path| Self::Directory(normalize(&path)))
+                source().map(|path| Self::directory(&path))
             }
             _ => None,
         }
     }
 
-    /// Returns the name of the volume, or the path of the directory.
+    pub(super) fn directory(path: &str) -> Self {
+        Self::Directory(normalize(path))
+    }
+
+    /// Returns the name of the volume, or else the path.
     pub fn name(&self) -> &str {
-        let (Self::Volume(name) | Self::Directory(name)) = self;
+        let (Self::Volume(name) | Self::Directory(name) | Self::Anonymous(name)) = self;
         name
     }
 }
@@ -53,6 +59,7 @@ impl fmt::Display for Data {
         match self {
             Self::Volume(name) => write!(formatter, "volume {name}"),
             Self::Directory(path) => write!(formatter, "host directory {path}"),
+            Self::Anonymous(path) => write!(formatter, "anonymous volume {path}"),
         }
     }
 }
