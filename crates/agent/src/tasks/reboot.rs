@@ -32,7 +32,7 @@ pub fn obstacle(task: &Task) -> Option<&'static str> {
 
     if spec.singleton {
         Some("a singleton needs a lease")
-    } else if !task.volumes.is_empty() {
+    } else if !task.volumes.is_empty() || task.volumes_with_data().next().is_some() {
         Some("its managed volume may be outdated")
     } else if !container.secrets.is_empty() {
         Some("secrets are not stored on this node")

@@ -73,7 +73,9 @@ fn advance_state(pass: &mut Pass<'_>, mut service: Service) {
     }
 
     let is_new = state.step == 0 && state.step_started_at.is_none();
-    if state.promote || (is_new && !tasks::has_stable_version(pass, &service)) {
+    let is_impossible =
+        || !tasks::has_stable_version(pass, &service) || tasks::has_only_copy(pass, &service);
+    if state.promote || (is_new && is_impossible()) {
         return promote(pass, service);
     }
     let Some(config) = service.canary_config().cloned() else {

@@ -3,6 +3,7 @@
 use proptest::prelude::*;
 use swarm_api::replica_data::{BIND_MOUNTS_LABEL, SHARED};
 use swarm_api::volume::MAINTENANCE_LABEL;
+use swarm_api::{CanaryConfig, CanaryState};
 
 use super::*;
 use crate::testing::events::{NODES, config_with_cases};
@@ -168,6 +169,35 @@ fn volume_outlives_a_stack_but_not_a_service_of_its_own() {
     nodes.settle();
     let names: Vec<String> = nodes.volumes().iter().map(|v| v.name().to_owned()).collect();
     assert_eq!(names, [name]);
+}
+
+#[test]
+fn canary_release_does_not_replace_the_volume_of_a_replica() {
+    for replicas in [1, 2] {
+        let mut nodes = Nodes::new(Program::SavesAtStop, |_| {});
+        nodes.world.scale("db", replicas);
+        nodes.settle();
+        nodes.update("app:2");
+        nodes.settle();
+        let volumes = nodes.volumes();
+
+        nodes.world.update_service("db", |spec| spec.canary = Some(CanaryConfig::standard()));
+        nodes.update("app:3");
+        nodes.world.edit::<Service>("db", |service| {
+            let spec_version = service.spec_version;
+            service.canary = Some(CanaryState { spec_version, ..CanaryState::default() });
+        });
+        nodes.settle();
+        assert_eq!(nodes.world.tasks("db").iter().any(|task| task.canary), replicas > 1);
+
+        nodes.world.edit::<Service>("db", |s| s.canary.iter_mut().for_each(|c| c.promote = true));
+        nodes.settle();
+        let tasks = nodes.world.active_tasks("db");
+        assert!(
+            !volumes.is_empty() && tasks.iter().all(|t| t.container().unwrap().image == "app:3")
+        );
+        assert!(volumes.iter().all(|v| tasks.iter().any(|task| task.volumes == [v.binding()])));
+    }
 }
 
 #[test]

@@ -46,6 +46,13 @@ pub fn has_stable_version(pass: &Pass<'_>, service: &Service) -> bool {
     })
 }
 
+/// Returns whether the service is a single replica with data. A canary would write to the same
+/// directory, or accept writes to a volume that is then discarded.
+pub fn has_only_copy(pass: &Pass<'_>, service: &Service) -> bool {
+    replicas(service) == 1
+        && regular_tasks(pass, service).any(|task| replica::has_data(pass, service, task))
+}
+
 /// Returns the number of canary tasks that accept requests.
 pub fn serving_count(pass: &Pass<'_>, service: &Service) -> u64 {
     canary_tasks(pass, service).filter(|task| is_serving(pass, task)).count() as u64
