@@ -133,9 +133,9 @@ pub(super) async fn pin_images(
         let pinned = if !policy.should_resolve(current.is_some()) {
             current
         } else if never_pulls {
-            image::resolve_local(client, &name).await.or(current)
+            select_image(image::resolve_local(client, &name).await, current)
         } else {
-            let pinned = resolver.resolve(&name, current.is_some()).await?.or(current);
+            let pinned = select_image(resolver.resolve(&name, current.is_some()).await?, current);
             if pinned.is_none() {
                 unresolved.insert(name);
             }
@@ -150,6 +150,22 @@ pub(super) async fn pin_images(
 
     warnings.extend(resolver.into_warnings());
     Ok(unresolved)
+}
+
+/// Returns the `resolved` image, unless it is the `current` one without its platforms. A manager
+/// that finds a loaded image on another node reports none, which would replace the tasks.
+fn select_image(
+    resolved: Option<PinnedImage>,
+    current: Option<PinnedImage>,
+) -> Option<PinnedImage> {
+    match (resolved, current) {
+        (Some(resolved), Some(current))
+            if resolved.reference == current.reference && resolved.platforms.is_empty() =>
+        {
+            Some(current)
+        }
+        (resolved, current) => resolved.or(current),
+    }
 }
 
 fn is_same_repository(first: &str, second: &str) -> bool {
@@ -175,6 +191,18 @@ fn unchanged_image(spec: &ServiceSpec, existing: &[Service]) -> Option<PinnedIma
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn same_digest_keeps_its_platforms() {
+        let image = |reference: &str, count| {
+            let platforms = vec![swarm_api::Platform::default(); count];
+            Some(PinnedImage { reference: reference.into(), platforms })
+        };
+
+        assert_eq!(select_image(image("a@1", 0), image("a@1", 1)), image("a@1", 1));
+        assert_eq!(select_image(image("a@1", 2), image("a@1", 1)), image("a@1", 2));
+        assert_eq!(select_image(image("a@2", 0), image("a@1", 1)), image("a@2", 0));
+    }
 
     #[test]
     fn fallback_image_must_be_in_the_declared_repository() {
