@@ -173,7 +173,7 @@ impl Hosts {
     }
 
     /// Promotes the worker, which must receive a snapshot because the start of the log is purged.
-    /// Runs `check` while it is a manager, and demotes it again.
+    /// Runs `check` after it has restarted from that snapshot, and demotes it again.
     pub fn with_promoted_worker(&self, check: impl FnOnce()) {
         self.cluster.ctl("m1", &["node", "promote", WORKER]).ok();
         self.wait_for_manager_status("Reachable");
@@ -186,6 +186,8 @@ impl Hosts {
             if has_succeeded { Ok(()) } else { Err(format!("{calls:?}")) }
         });
 
+        let build = self.installed.borrow()[WORKER];
+        self.install(&[WORKER], build);
         check();
 
         self.cluster.ctl("m1", &["node", "demote", WORKER]).ok();

@@ -134,7 +134,11 @@ impl<'h> Workload<'h> {
     /// Adds a log entry and an event, and deploys the unchanged stack again.
     fn write(&mut self, client: Build) {
         let name = format!("config{}", self.configs.len());
-        let manager = MANAGERS[self.configs.len() % MANAGERS.len()];
+        let manager = match client {
+            // Through a manager that has not loaded the image, 0.1.0 would replace the tasks.
+            Build::Old => "m1",
+            Build::New => MANAGERS[self.configs.len() % MANAGERS.len()],
+        };
         let script = format!(
             "echo {name} | swarmctl config create {name} -
              TAG=2 swarmctl stack deploy -c shop.yaml shop"
