@@ -36,7 +36,7 @@ fn image_volume_follows_replica(cluster: &Cluster) {
     assert_eq!(volumes.lines().count(), 1, "only the volume with data is managed: {volumes}");
 
     let source = db.host();
-    ctl(cluster, &format!("node drain {source}"));
+    ctl(cluster, &format!("node update --availability drain --wait {source}"));
     wait_on(cluster, db.name, other_node(&source));
     db.write();
     ctl(cluster, &format!("node update --availability active {source}"));

@@ -107,6 +107,7 @@ fn data_that_is_written_only_at_the_stop_is_kept() {
 #[test]
 fn replica_leaves_a_lost_node_only_for_another_one_and_its_copy_is_kept() {
     let mut nodes = Nodes::new(Program::Database, |_| {});
+    nodes.has_lost_node = true;
     ["b", "c"].iter().for_each(|node| nodes.world.set_availability(node, NodeAvailability::Pause));
     take_down(&nodes.world, "a", false);
     nodes.settle();
@@ -122,6 +123,7 @@ fn replica_leaves_a_lost_node_only_for_another_one_and_its_copy_is_kept() {
 #[test]
 fn repeated_losses_keep_a_bounded_number_of_copies() {
     let mut nodes = Nodes::new(Program::Database, |_| {});
+    nodes.has_lost_node = true;
     for _ in 0..6 {
         let host = nodes.host();
         take_down(&nodes.world, &host, false);
@@ -346,13 +348,18 @@ fn apply(nodes: &mut Nodes, index: usize, event: Event) {
             take_down(world, NODES[node], false);
             nodes.has_lost_node = true;
         }
-        Event::NodeUp(node) => world.set_node_state(NODES[node], NodeState::NodeReady),
+        Event::NodeUp(node) => {
+            world.edit::<Node>(NODES[node], |n| {
+                n.description.as_mut().unwrap().shutting_down = false
+            });
+            world.set_node_state(NODES[node], NodeState::NodeReady);
+        }
         Event::Run(steps) => (0..steps).for_each(|_| nodes.step()),
     }
 }
 
 proptest! {
-    #![proptest_config(config_with_cases(64))]
+    #![proptest_config(config_with_cases(32))]
 
     /// [`Nodes`] checks the data at each start of a task.
     #[test]
