@@ -76,7 +76,7 @@ const READS: [&str; 15] = [
 ];
 /// The standalone container is on m1.
 const READ_CONTAINER: &str =
-    "inspect --format '{{json .Config}}\n{{json .HostConfig}}\n{{.State.StartedAt}}' standalone";
+    "inspect --format '{{json .Config}}\n{{json .HostConfig}}\n{{.State.Pid}}' standalone";
 
 /// A stack with a volume, backups, a route and revisions, a container, a user and a client.
 pub struct Workload<'h> {
