@@ -48,6 +48,8 @@ struct Inner {
     history: Mutex<VecDeque<Arc<Event>>>,
     /// Time from which the history is complete, in nanoseconds since the Unix epoch.
     complete_since: AtomicI64,
+    /// Time at which the watch of cluster objects last missed changes, in the same unit.
+    resynced_at: AtomicI64,
     sender: broadcast::Sender<Arc<Event>>,
 }
 
@@ -80,7 +82,8 @@ impl EventBus {
     fn new() -> Self {
         let sender = broadcast::Sender::new(CHANNEL_CAPACITY);
         let complete_since = swarm_api::time::unix_nanos(SystemTime::now()).into();
-        Self(Arc::new(Inner { history: Mutex::default(), complete_since, sender }))
+        let resynced_at = AtomicI64::new(0);
+        Self(Arc::new(Inner { history: Mutex::default(), complete_since, resynced_at, sender }))
     }
 
     /// Returns the retained events and a receiver for all subsequent events.
@@ -94,6 +97,12 @@ impl EventBus {
     /// or preceded the start of the daemon, in nanoseconds since the Unix epoch.
     pub fn complete_since(&self) -> i64 {
         self.0.complete_since.load(Ordering::Relaxed)
+    }
+
+    /// Like [`Self::complete_since`], for the events of cluster objects. A manager also misses the
+    /// changes that it receives as a Raft snapshot, for example when it is promoted.
+    pub fn cluster_complete_since(&self) -> i64 {
+        self.complete_since().max(self.0.resynced_at.load(Ordering::Relaxed))
     }
 
     /// Returns the number of active subscribers.

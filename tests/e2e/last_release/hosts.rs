@@ -9,6 +9,7 @@ use std::process::Command;
 use serde_json::json;
 use support::docker::Docker;
 use support::{Cluster, DEFAULT_TIMEOUT, Outcome, binary, eventually, fetch};
+use swarm_rpc::ListEventsRequest;
 use tempfile::TempDir;
 
 use crate::upgrade::releases::Releases;
@@ -82,6 +83,30 @@ impl Hosts {
 
     pub fn files(&self) -> &Path {
         self.files.path()
+    }
+
+    pub fn build(&self, host: &str) -> Build {
+        self.installed.borrow()[host]
+    }
+
+    /// Returns the names in the events of `kind` and `action` in the history, oldest first.
+    pub fn recorded_events(
+        &self,
+        manager: &str,
+        kind: &str,
+        action: &str,
+    ) -> Result<Vec<String>, String> {
+        let socket = self.cluster.lab().socket_path(manager).unwrap();
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let response = runtime.block_on(async {
+            let client = swarm_client::Client::new(socket);
+            client.history().list_events(ListEventsRequest::default()).await
+        });
+
+        let events = response.map_err(|status| status.to_string())?.into_inner().events;
+        let matching =
+            events.iter().rev().filter(|event| event.kind == kind && event.action == action);
+        Ok(matching.map(|event| event.attributes["name"].clone()).collect())
     }
 
     /// Runs a shell script in which `swarmctl` is that of `client`, connected to `host`.
@@ -162,7 +187,7 @@ impl Hosts {
         eventually(&format!("the leader is {build:?}"), || {
             let leader = self.cluster.leader("m1")?;
             let host = MANAGERS.into_iter().find(|host| *host == leader).unwrap();
-            let leader_build = self.installed.borrow()[host];
+            let leader_build = self.build(host);
             if leader_build == build {
                 return Ok(());
             }
@@ -173,8 +198,8 @@ impl Hosts {
     }
 
     /// Promotes the worker, which must receive a snapshot because the start of the log is purged.
-    /// Runs `check` after it has restarted from that snapshot, and demotes it again.
-    pub fn with_promoted_worker(&self, check: impl FnOnce()) {
+    /// Runs `check` before and after it restarts from that snapshot, and demotes it again.
+    pub fn with_promoted_worker(&self, check: impl Fn()) {
         self.cluster.ctl("m1", &["node", "promote", WORKER]).ok();
         self.wait_for_manager_status("Reachable");
         eventually("the worker has installed a snapshot", || {
@@ -186,8 +211,8 @@ impl Hosts {
             if has_succeeded { Ok(()) } else { Err(format!("{calls:?}")) }
         });
 
-        let build = self.installed.borrow()[WORKER];
-        self.install(&[WORKER], build);
+        check();
+        self.install(&[WORKER], self.build(WORKER));
         check();
 
         self.cluster.ctl("m1", &["node", "demote", WORKER]).ok();

@@ -167,13 +167,19 @@ impl<'h> Workload<'h> {
         let events = "events --since 1h --until 0s --filter type=config --filter event=create \
                       --format {{.Actor.Attributes.name}}";
 
-        for command in [contents.as_str(), events] {
+        // The command of 0.1.0 omits the events that a manager has received as a snapshot.
+        let is_new = self.hosts.build(manager) == Build::New;
+        for command in [contents.as_str()].into_iter().chain(is_new.then_some(events)) {
             eventually(&format!("{manager}: {command} prints {names}"), || {
                 let output = self.hosts.shell(Build::New, manager, &format!("swarmctl {command}"));
                 let is_complete = output.stdout.lines().eq(&self.configs);
                 if is_complete { Ok(()) } else { Err(format!("{output:?}")) }
             });
         }
+        eventually(&format!("the history on {manager} has {names}"), || {
+            let recorded = self.hosts.recorded_events(manager, "config", "create")?;
+            if recorded == self.configs { Ok(()) } else { Err(format!("{recorded:?}")) }
+        });
         eventually(&format!("the user signs in on {manager}"), || {
             sign_in(self.hosts, manager, "user=anna")
         });

@@ -1,6 +1,7 @@
 //! Cluster object events, derived from the managers' watch stream. As in Docker, only managers emit
 //! them.
 
+use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
 use swarm_api::time::unix_nanos;
@@ -30,6 +31,9 @@ pub async fn forward_events(client: &Client, events: &EventBus) {
         match watch.next(&client).await {
             Ok(message) => {
                 let now = unix_nanos(SystemTime::now());
+                if message.resync {
+                    events.0.resynced_at.fetch_max(now, Ordering::Relaxed);
+                }
                 volumes.sync(&client, message.resync).await;
 
                 for change in &message.events {

@@ -76,10 +76,11 @@ pub async fn events(
 
     let (mut past, receiver) = api.events().subscribe();
     let mut complete_since = api.events().complete_since();
+    let recorded_until = api.events().cluster_complete_since();
     if let Some(since) = since
-        && since < complete_since
+        && since < recorded_until
     {
-        let end = until.map_or(complete_since, |until| until.min(complete_since));
+        let end = until.map_or(recorded_until, |until| until.min(recorded_until));
         if let Some(recorded_since) = recorded::merge(api.client(), &mut past, since, end).await
             && selects_only_recorded(&filters)
         {
