@@ -403,12 +403,18 @@ fn recover(s3: &S3Server, password_file: &str) -> (Cluster, String) {
     s3.connect(&cluster);
     cluster.lab().stop("m1").expect("failed to stop daemon");
 
+    // Without the variable, the recovery would replace the state of the machine.
+    let state_dir = cluster.run_on_host("m1", "echo $SWARMD_STATE_DIR").ok();
+    assert_eq!(Path::new(&state_dir), cluster.state_dir("m1"));
+
     let address = cluster.address("m1");
     let line = format!(
-        "swarmctl cluster recover --yes --from {url} --password-file {password_file} \
-         --advertise-addr {address} --listen-addr {address}:2377"
+        "{} cluster recover --yes --from {url} --password-file {password_file} \
+         --advertise-addr {address} --listen-addr {address}:2377",
+        binary("swarmctl").display()
     );
-    let output = Outcome::run(cluster.shell_command("m1", &line).envs(S3Server::CREDENTIALS)).ok();
+    let mut on_host = cluster.lab().command("m1", "sh").expect("host should be running");
+    let output = Outcome::run(on_host.args(["-c", &line]).envs(S3Server::CREDENTIALS)).ok();
 
     cluster.lab().start("m1").expect("failed to start daemon");
     (cluster, output)
