@@ -97,10 +97,15 @@ async fn adopts_only_plain_volumes_with_one_copy() {
     let names = ["nfs", "plain", "shared", "twice"];
     edit::<Node>(&context, "b", |node| node.volumes = names.map(local).into()).await;
     edit::<Node>(&context, "c", |node| node.volumes = vec![local("twice")]).await;
-    create_service(&context, with_mounts("web", 3, &["src=shared"])).await.unwrap();
+    create_service(
+        &context,
+        with_mounts("web", 3, &["src=shared,volume-label=swarm.sharing=per-node"]),
+    )
+    .await
+    .unwrap();
     for (name, expected) in [
         ("nfs", "network filesystem"),
-        ("shared", "service web runs several tasks"),
+        ("shared", "service web has the label swarm.sharing=per-node"),
         ("twice", "including b and c"),
         ("absent", "not found"),
         ("../cluster", "invalid name"),
