@@ -17,7 +17,7 @@ services:
       - -c
       - env | grep _; cat /conf /shared/file; df -k /dev/shm | tail -n 1; sleep 1000
     stop_signal: SIGKILL
-    env_file: app.env
+    env_file: [{path: app.env, format: raw}]
     environment: {FROM_DOTENV_: , NAME_: 'db.{{"{{ .Extension }}"}}'}
     extra_hosts: ["node.internal:host-gateway"]
     shm_size: 8m

@@ -1,6 +1,7 @@
 //! Compares `stack config` with `docker compose config`. Their defaults differ, so both outputs are
 //! converted to specs.
 
+mod env_files;
 mod generated;
 mod written;
 

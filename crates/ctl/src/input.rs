@@ -11,8 +11,9 @@ pub mod terminal;
 pub mod time;
 
 use std::io::{self, Read};
+use std::path::Path;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, ensure};
 
 use crate::output;
 
@@ -38,20 +39,27 @@ pub async fn read(file: &str) -> Result<Vec<u8>> {
     .await?
 }
 
-/// Reads `file`, or stdin for `-`, as UTF-8 text.
-pub async fn read_utf8(file: &str) -> Result<String> {
-    let text = String::from_utf8(read(file).await?);
-    text.ok().with_context(|| format!("failed to read {file}: invalid UTF-8"))
+/// Reads `file`, or stdin for `-`, as text.
+pub async fn read_text(file: &str) -> Result<String> {
+    swarm_text::decode(&read(file).await?).with_context(|| read_failure(file))
 }
 
-/// Reads a secret without its trailing newlines. Returns an empty string if no file is specified.
+/// Reads a password or a token from `file`, or from stdin for `-`. It may be empty.
+pub async fn read_credential(file: &str) -> Result<String> {
+    swarm_text::decode_credential(&read(file).await?).with_context(|| read_failure(file))
+}
+
+/// Like [`read_credential`], but rejects an empty file. Returns an empty string if no file is
+/// specified.
 pub async fn read_secret(file: Option<&str>) -> Result<String> {
     let Some(file) = file else { return Ok(String::new()) };
-    let text = read_utf8(file).await?;
-    match text.trim_end_matches(['\r', '\n']) {
-        "" => bail!("failed to read a secret from {file}: the file is empty"),
-        secret => Ok(secret.to_owned()),
-    }
+    let secret = read_credential(file).await?;
+    ensure!(!secret.is_empty(), "failed to read a secret from {file}: the file is empty");
+    Ok(secret)
+}
+
+fn read_failure(file: &str) -> String {
+    format!("failed to read {}", if file == "-" { "stdin" } else { file })
 }
 
 /// Reads a file, pipe or device to EOF. Any file type is allowed, because the user specified the
@@ -62,10 +70,10 @@ pub fn read_file(path: &str) -> Result<Vec<u8>> {
         .with_context(|| format!("failed to read {path}"))
 }
 
-/// Reads `path` as UTF-8 text.
-pub fn read_text(path: &str) -> io::Result<String> {
+/// Like [`read_file`], for text. The error does not name the file.
+pub fn read_text_file(path: impl AsRef<Path>) -> io::Result<String> {
     let data = std::fs::File::open(path).and_then(read_limited)?;
-    String::from_utf8(data).map_err(|_| io::Error::other("invalid UTF-8"))
+    Ok(swarm_text::decode(&data)?)
 }
 
 fn read_limited(input: impl Read) -> io::Result<Vec<u8>> {
@@ -132,6 +140,20 @@ mod tests {
         let reader = std::thread::spawn(move || read_file(&name).unwrap());
         std::fs::write(&path, "services: {}").unwrap();
         assert_eq!(reader.join().unwrap(), b"services: {}");
+    }
+
+    #[tokio::test]
+    async fn secret_has_no_mark_or_line_end() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let path = file.path().to_str().unwrap();
+        for data in [&b"\xef\xbb\xbfpw\r\n"[..], b"\xff\xfep\0w\0\r\0\n\0"] {
+            std::fs::write(path, data).unwrap();
+            assert_eq!(read_secret(Some(path)).await.unwrap(), "pw");
+        }
+
+        std::fs::write(path, b"p\xf6w").unwrap();
+        let error = format!("{:#}", read_secret(Some(path)).await.unwrap_err());
+        assert!(error.starts_with(&format!("failed to read {path}: line 1: ")), "{error}");
     }
 
     #[test]

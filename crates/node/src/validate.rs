@@ -82,7 +82,7 @@ fn check_executable(path: &Path) -> Result<(), PathError> {
 }
 
 fn check_token(file: &Path) -> Result<(), PathError> {
-    match std::fs::read_to_string(file) {
+    match std::fs::read(file).and_then(|data| Ok(swarm_text::decode(&data)?)) {
         Ok(token) => metrics::check_token(token.trim(), file).map_err(PathError::Token),
         Err(error) if error.kind() == ErrorKind::PermissionDenied => {
             eprintln!("warning: {} was not checked: {error}", file.display());

@@ -91,6 +91,14 @@
     return files().at(-1);
   };
 
+  // Unlike `Blob.text`, a `FileReader` honors the byte order mark of UTF-16.
+  const readText = (source) => new Promise((resolve, reject) => {
+    const reader = new FileReader();
+    reader.onload = () => resolve(reader.result);
+    reader.onerror = () => reject(reader.error);
+    reader.readAsText(source);
+  });
+
   // An upload replaces the file with the same name, or an empty file.
   const upload = async (input) => {
     for (const source of input.files) {
@@ -100,7 +108,7 @@
         find("[name=name]", file).value = source.name;
         find("select", file).value = /\.ya?ml$/.test(source.name) ? "compose" : "referenced";
       }
-      find("textarea", file).value = await source.text();
+      find("textarea", file).value = await readText(source);
     }
     input.value = "";
     updateGutters();

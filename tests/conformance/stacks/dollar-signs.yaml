@@ -3,7 +3,7 @@
 services:
   app:
     image: app
-    env_file: dollar-signs.env
+    env_file: [{path: dollar-signs.env, format: raw}]
     environment: {FROM_HERE: "${SECRET}"}
     deploy:
       labels:

@@ -187,6 +187,32 @@ fn incomplete_backups_displace_nothing(fixture: &Fixture) {
     assert_fails(cluster, "volume backup create full", "--new-repository");
 }
 
+/// 0.1.0 kept the byte order mark of a password file. A second mark gives the same target.
+#[test]
+#[ignore = "needs root"]
+fn backs_up_to_a_directory_whose_password_has_a_mark() {
+    let fixture = Fixture::new(0);
+    let target = fixture.path("marked");
+    std::fs::create_dir(&target).unwrap();
+    fixture
+        .create_target("--cluster-snapshots=false marked", &target, "\u{feff}\u{feff}correct")
+        .ok();
+    fixture.ctl("cluster snapshot save --target marked");
+    fixture.ctl("backup-target rm marked");
+
+    let plan = fixture.ctl(&format!(
+        "cluster recover --dry-run --from {target} --password-file {} --state-dir {} \
+         --advertise-addr {} 2>&1",
+        fixture.path("correct"),
+        fixture.path("recovered"),
+        fixture.cluster.address("m1"),
+    ));
+    assert!(plan.contains("Recover cluster"), "{plan}");
+
+    fixture.create_target("--cluster-snapshots=false marked", &target, "\u{feff}correct").ok();
+    assert_eq!(fixture.ctl("backup-target ls --format {{.Type}} marked"), "cluster");
+}
+
 fn failures_leave_the_volume_intact(fixture: &Fixture) {
     let cluster = &fixture.cluster;
     create_stateful(cluster, "safe", "m1", "");

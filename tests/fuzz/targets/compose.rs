@@ -8,7 +8,7 @@ const NAMES: [&str; 6] = ["compose.yaml", ".env", "compose.override.yaml", "a", 
 /// Checks one input, and panics on a violation.
 pub fn check(text: &str) {
     let files: MemoryFiles = NAMES.into_iter().zip(text.split('\0')).collect();
-    let _ = env_file::parse(text, |_| None);
+    let _ = env_file::parse(text);
     let options = LoadOptions {
         name: Some("s".to_owned()),
         profiles: vec!["p".to_owned()],

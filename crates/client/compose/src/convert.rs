@@ -28,6 +28,7 @@ mod route;
 mod service;
 mod sops;
 mod start_order;
+mod variable_file;
 mod volume_policy;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};

@@ -9,6 +9,8 @@ use std::sync::Arc;
 
 use swarm_api::warning::count_services;
 
+use crate::dotenv::Remark;
+
 /// A position in a source file. Lines and columns start at 1.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Position {
@@ -103,6 +105,8 @@ pub(crate) struct Report {
     causes: HashMap<(String, String), Occurrences>,
     /// Names of unset variables, keyed by the position of the value that references them.
     pub unset_variables: HashMap<Position, Vec<String>>,
+    /// See [`crate::LoadOptions::already_deployed`].
+    allows_ambiguity: bool,
 }
 
 /// The places that have the same warning.
@@ -126,6 +130,27 @@ impl Occurrences {
 }
 
 impl Report {
+    pub fn new(allows_ambiguity: bool) -> Self {
+        Self { allows_ambiguity, ..Self::default() }
+    }
+
+    /// Records input that has two meanings. The message must tell how to state either one.
+    pub fn add_ambiguity(&mut self, diagnostic: Diagnostic) {
+        if self.allows_ambiguity {
+            self.add_warning(diagnostic)
+        } else {
+            self.errors.push(diagnostic)
+        }
+    }
+
+    /// Records the `diagnostic` for a `remark` about a value of an env file.
+    pub fn add_remark(&mut self, remark: &Remark, diagnostic: Diagnostic) {
+        match remark {
+            Remark::AmbiguousComment => self.add_ambiguity(diagnostic),
+            _ => self.add_warning(diagnostic),
+        }
+    }
+
     /// Returns the value on success; otherwise records the error and returns `None`.
     pub fn ok_or_record<T>(&mut self, result: Result<T, Diagnostic>) -> Option<T> {
         match result {
@@ -140,15 +165,21 @@ impl Report {
     /// Records a warning. A repetition of a message for the same setting is only counted.
     pub fn warn(&mut self, position: &Position, path: &str, message: impl Display) {
         let position = Some(position.clone());
-        let diagnostic =
-            Diagnostic { position, path: path.to_owned(), message: message.to_string() };
+        self.add_warning(Diagnostic {
+            position,
+            path: path.to_owned(),
+            message: message.to_string(),
+        });
+    }
+
+    fn add_warning(&mut self, diagnostic: Diagnostic) {
         let warning = diagnostic.to_string();
         if !self.seen_warnings.insert(warning.clone()) {
             return;
         }
 
         // A path looks like `services.web.volumes.source`.
-        let mut segments = path.split('.');
+        let mut segments = diagnostic.path.split('.');
         let section = segments.next();
         let service = segments.next().filter(|_| section == Some("services"));
         let setting = segments.next().unwrap_or_default();

@@ -1,5 +1,6 @@
 //! Determines the top-level files, the project directory and the variables from the options, as
-//! Docker Compose does.
+//! Docker Compose does. An override file must be selected, because Compose applies it by default
+//! for development, whereas Docker Swarm never does.
 
 use std::path::{Path, PathBuf};
 
@@ -126,6 +127,9 @@ fn find_default_files(
     for _ in 0..levels {
         if let Some(file) = find_file(options, &dir, &FILE_NAMES, report) {
             let override_file = find_file(options, &dir, &OVERRIDE_NAMES, report);
+            if let Some(override_file) = &override_file {
+                report.add_ambiguity(unselected_override(options, &file, override_file));
+            }
             return Ok(std::iter::once(file).chain(override_file).map(Source::File).collect());
         }
         dir = path::join(&dir, "..");
@@ -139,6 +143,16 @@ fn find_default_files(
         format!("{}:", dir.display())
     };
     Err(Diagnostic::global(format!("no Compose file found in {place} create one of {names}")))
+}
+
+fn unselected_override(options: &LoadOptions, file: &Path, override_file: &Path) -> Diagnostic {
+    let flag = if options.access.is_host() { "-c" } else { "--path" };
+    let [file, override_file] = [file, override_file].map(Path::display);
+    Diagnostic::global(format!(
+        "{override_file}: Compose applies this file, but Docker Swarm does not: use \"{flag} \
+         {file}\" to omit it, \"{flag} {file} {flag} {override_file}\" to apply it, or list the files \
+         in COMPOSE_FILE"
+    ))
 }
 
 /// Returns the first of `names` that exists in `dir`, and warns about the others that do.

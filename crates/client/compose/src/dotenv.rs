@@ -1,269 +1,209 @@
-//! Parser for the `.env` file next to a Compose file, compatible with `docker compose`:
-//! `KEY=value`, `export KEY=value`, quotes, comments, `$NAME` and `${NAME}` outside single quotes,
-//! and `$$` for a literal dollar sign. Unlike `docker compose`, a reference to an unset variable is
-//! preserved with a warning instead of being removed, because it may be part of a password.
+//! Parser for the syntax of `.env` files in Docker Compose: `NAME=value`, `NAME: value`, `export`,
+//! quotes, comments and references to variables. See
+//! <https://docs.docker.com/compose/how-tos/environment-variables/variable-interpolation/#env-file-syntax>.
 //!
-//! This module performs no I/O; `files` reads the file.
+//! A value is the one that Compose reads, except where that cannot be what the author meant. Each
+//! such value has a [`Remark`]. The only other difference is that every line end counts as `\n`.
+//! `tests/e2e/compose_config/env_files.rs` compares the two programs.
+//!
+//! This module performs no I/O. Its messages never include a value, which may be a password.
+
+mod expansion;
 
 use std::collections::BTreeMap;
 
-use crate::interpolate::{self, Interpolated};
+use swarm_text::NotText;
 
-/// Maximum total size of all values, in bytes. Without a limit, every line could double the size of
-/// a value.
-const MAX_TOTAL_SIZE: usize = 16 << 20;
+use self::expansion::{Expander, MAX_TOTAL_SIZE};
 
-/// A syntax error. Never includes a value, because env files contain passwords.
+/// An invalid line of an env file, in either syntax.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("line {line}: {message}")]
-pub struct DotenvError {
+#[error("line {line}: {kind}")]
+pub struct Error {
     /// Line number, starting at 1.
     pub line: usize,
-    /// Description of the error.
-    pub message: String,
+    /// The reason why the line is invalid.
+    pub kind: ErrorKind,
 }
 
-/// A parsed `.env` file.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Dotenv {
-    /// Entries in file order. The value is `None` for a key without `=`.
-    pub entries: Vec<(String, Option<String>)>,
-    /// Line numbers and warnings for unexpanded dollar signs that may be intended as variable
-    /// references.
-    pub warnings: Vec<(usize, String)>,
+/// The reason why a line is invalid.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ErrorKind {
+    /// A name or a value has bytes that are not text.
+    #[error("{}", NotText::REASON)]
+    NotText,
+    /// The line does not start with a name.
+    #[error("expected NAME=VALUE, with a name of letters, digits, _, - and .")]
+    Name,
+    /// The line starts with `export`, which the verbatim syntax lacks.
+    #[error("remove \"export\": expected NAME=VALUE")]
+    Export,
+    /// The quote is never closed.
+    #[error("unterminated {0} quote")]
+    Unterminated(char),
+    /// A quoted value is followed by more than a comment.
+    #[error("unexpected characters after closing quote")]
+    AfterQuote,
+    /// The variable in `${NAME:?}` is not set.
+    #[error("required variable {0} is not set")]
+    Required(String),
+    /// The references expand to too much text.
+    #[error("expanded values are longer than {MAX_TOTAL_SIZE} bytes in total")]
+    TooLong,
 }
 
-/// Parses a `.env` file. Variables are resolved from `env` first, then from earlier lines.
-pub fn parse(text: &str, env: &BTreeMap<String, String>) -> Result<Dotenv, DotenvError> {
-    let mut variables = env.clone();
-    let mut file = Dotenv::default();
-    // Some Windows editors start a file with a byte order mark.
-    let mut parser = Parser {
-        input: text.trim_start_matches('\u{feff}'),
-        line: 1,
-        remaining_budget: MAX_TOTAL_SIZE,
-        warnings: Vec::new(),
-    };
+/// A way in which a value differs from the one that Compose reads.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Remark {
+    /// `${NAME}` is kept, whereas Compose removes it.
+    #[error("variable {0} is not set: ${{{0}}} is left unexpanded")]
+    UnsetVariable(String),
+    /// `$NAME` is kept, whereas Compose removes it. It may be part of a password.
+    #[error(
+        "dollar sign is treated literally because the variable it references is not set: use \
+         single quotes if this is intended"
+    )]
+    LiteralDollar,
+    /// The `\b` of `"C:\bin"` is kept, whereas Compose reads a control character.
+    #[error(
+        "backslash is treated literally, although Compose reads a control character: use single \
+         quotes if this is intended"
+    )]
+    LiteralBackslash,
+    /// `A= # text` or a comment after a tab, which Compose includes in the value.
+    #[error(
+        "the comment is ignored, although Compose reads it as part of the value: move the comment \
+         to its own line"
+    )]
+    Comment,
+    /// `A= #text`, which can be meant either way. The value is empty.
+    #[error(
+        "the text after # can be a comment or the value: put the value in single quotes, or move \
+         the comment to its own line"
+    )]
+    AmbiguousComment,
+}
 
-    while let Some((key, value)) = parser.next_entry(&variables)? {
-        if let Some(value) = &value {
-            variables.entry(key.clone()).or_insert_with(|| value.clone());
+/// A line that names a variable.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Entry {
+    /// Number of the first line, starting at 1.
+    pub line: usize,
+    /// Variable name.
+    pub name: String,
+    /// `None` for a name without `=`.
+    pub value: Option<String>,
+    /// Differences from the value that Compose reads.
+    pub remarks: Vec<Remark>,
+}
+
+/// Parses a file. A reference is resolved from `fixed`, then from the latest earlier line, and then
+/// from `earlier`, the variables of the preceding files.
+pub fn parse(
+    text: &str,
+    fixed: &BTreeMap<String, String>,
+    earlier: &BTreeMap<String, String>,
+) -> Result<Vec<Entry>, Error> {
+    let text = normalize_line_ends(text);
+    let mut parser = Parser { input: &text, line: 1 };
+    let mut expander = Expander::new(fixed, earlier);
+    let mut entries = Vec::new();
+
+    while parser.find_entry() {
+        let line = parser.line;
+        let entry = parser.read_entry(&mut expander).map_err(|kind| Error { line, kind })?;
+        if let Some(value) = &entry.value
+            && !fixed.contains_key(&entry.name)
+        {
+            expander.define(&entry.name, value);
         }
-        file.entries.push((key, value));
+        entries.push(entry);
     }
+    Ok(entries)
+}
 
-    file.warnings = parser.warnings;
-    Ok(file)
+/// Replaces each line end with `\n`, so that a value does not depend on the editor that saved it.
+pub(crate) fn normalize_line_ends(text: &str) -> String {
+    text.replace("\r\n", "\n").replace('\r', "\n")
 }
 
 struct Parser<'a> {
     input: &'a str,
     line: usize,
-    /// Remaining size budget for values, in bytes.
-    remaining_budget: usize,
-    warnings: Vec<(usize, String)>,
 }
 
 impl<'a> Parser<'a> {
-    /// Returns the next key and its expanded value, or `None` at the end of the input.
-    fn next_entry(
-        &mut self,
-        variables: &BTreeMap<String, String>,
-    ) -> Result<Option<(String, Option<String>)>, DotenvError> {
-        self.skip_blank_lines();
-        if self.input.is_empty() {
-            return Ok(None);
-        }
-
-        let start_line = self.line;
-        let end = self.input.find(['=', '\n']).unwrap_or(self.input.len());
-        let has_value = self.input[end..].starts_with('=');
-        let key = self.consume(end).trim();
-        let key = key.strip_prefix("export ").map_or(key, str::trim_start);
-        let key = validate_key(key, start_line)?;
-
-        if !has_value {
-            return Ok(Some((key, None)));
-        }
-
-        self.consume(1);
-        let value = match self.read_value(start_line)? {
-            RawValue::SingleQuoted(text) => text.to_owned(),
-            RawValue::Unquoted(text) => {
-                self.expand(text, Escapes::Disabled, variables, start_line)?
-            }
-            RawValue::DoubleQuoted(text) => {
-                self.expand(text, Escapes::Enabled, variables, start_line)?
-            }
-        };
-
-        Ok(Some((key, Some(value))))
-    }
-
-    /// Returns `text` with all defined variables expanded.
-    fn expand(
-        &mut self,
-        text: &str,
-        escapes: Escapes,
-        variables: &BTreeMap<String, String>,
-        start_line: usize,
-    ) -> Result<String, DotenvError> {
-        let mut out = String::with_capacity(text.len());
-        let mut rest = text;
-        while let Some(index) = rest.find(['\\', '$']) {
-            out.push_str(&rest[..index]);
-            rest = &rest[index..];
-            let (replacement, length) = match (escapes, rest.strip_prefix('\\')) {
-                (Escapes::Enabled, Some(after)) => unescape(after),
-                (Escapes::Disabled, Some(_)) => ("\\".to_owned(), 1),
-                (_, None) => self.expand_placeholder(rest, variables, start_line)?,
-            };
-            out.push_str(&replacement);
-
-            if out.len() > self.remaining_budget {
-                let message =
-                    format!("expanded values are longer than {MAX_TOTAL_SIZE} bytes in total");
-                return Err(error(start_line, message));
-            }
-            rest = &rest[length..];
-        }
-
-        out.push_str(rest);
-        self.remaining_budget = self.remaining_budget.saturating_sub(out.len());
-        Ok(out)
-    }
-
-    /// Expands the placeholder at the start of `text`. Returns the value and the placeholder
-    /// length.
-    fn expand_placeholder(
-        &mut self,
-        text: &str,
-        variables: &BTreeMap<String, String>,
-        start_line: usize,
-    ) -> Result<(String, usize), DotenvError> {
-        if text.starts_with("$$") {
-            return Ok(("$".into(), 2));
-        }
-
-        let Some(length) = interpolate::braced_length(text) else {
-            return Ok(self.expand_unbraced(text, variables, start_line));
-        };
-
-        let raw = &text[..length];
-        match interpolate::interpolate(raw, variables) {
-            Ok(Interpolated { text, unset_variables, .. }) if unset_variables.is_empty() => {
-                Ok((text, length))
-            }
-            Ok(result) => {
-                for name in result.unset_variables {
-                    let warning =
-                        format!("variable {name} is not set: ${{{name}}} is left unexpanded");
-                    self.warnings.push((start_line, warning));
-                }
-                Ok((raw.to_owned(), length))
-            }
-            // Text such as `${!x}` is not a reference, so its dollar sign is literal.
-            Err(interpolate::InterpolateError::InvalidTemplate(_)) => Ok(("$".into(), 1)),
-            Err(interpolate::InterpolateError::RequiredMissing { name, .. }) => {
-                Err(error(start_line, format!("required variable {name} is not set")))
-            }
-            Err(err @ interpolate::InterpolateError::TooLong) => {
-                Err(error(start_line, err.to_string()))
-            }
-        }
-    }
-
-    /// Expands a placeholder without braces. Warnings omit the name because it may be part of a
-    /// password.
-    fn expand_unbraced(
-        &mut self,
-        text: &str,
-        variables: &BTreeMap<String, String>,
-        start_line: usize,
-    ) -> (String, usize) {
-        let is_name_char = |c: char| c.is_ascii_alphanumeric() || c == '_';
-        let end = text[1..].find(|c| !is_name_char(c)).map_or(text.len(), |end| end + 1);
-        let name = &text[1..end];
-
-        if name.is_empty() || name.starts_with(|c: char| c.is_ascii_digit()) {
-            return ("$".into(), 1);
-        }
-
-        if let Some(value) = variables.get(name) {
-            return (value.clone(), end);
-        }
-
-        let warning = "dollar sign is treated literally because the variable it references is not \
-                       set: use single quotes if this is intended";
-        let warning = (start_line, warning.to_owned());
-        if self.warnings.last() != Some(&warning) {
-            self.warnings.push(warning);
-        }
-        ("$".into(), 1)
-    }
-
-    /// Skips blank lines and comments.
-    fn skip_blank_lines(&mut self) {
+    /// Skips blank lines and comments. Returns whether an entry follows.
+    fn find_entry(&mut self) -> bool {
         loop {
-            let blank = self.input.len() - self.input.trim_start().len();
-            self.consume(blank);
+            self.consume(self.input.len() - self.input.trim_start().len());
             if !self.input.starts_with('#') {
-                return;
+                return !self.input.is_empty();
             }
-            let end = self.input.find('\n').unwrap_or(self.input.len());
-            self.consume(end);
+            self.read_line();
         }
     }
 
-    fn read_value(&mut self, start_line: usize) -> Result<RawValue<'a>, DotenvError> {
-        let indent = self.input.len() - self.input.trim_start_matches([' ', '\t']).len();
-        self.consume(indent);
+    fn read_entry(&mut self, expander: &mut Expander) -> Result<Entry, ErrorKind> {
+        let line = self.line;
+        let name = self.read_name()?.to_owned();
+        let mut remarks = Vec::new();
+        if !self.input.starts_with(['=', ':']) {
+            return Ok(Entry { line, name, value: None, remarks });
+        }
 
-        let text = match self.input.chars().next() {
-            Some('\'') => RawValue::SingleQuoted(self.read_quoted('\'', start_line)?),
-            Some('"') => RawValue::DoubleQuoted(self.read_quoted('"', start_line)?),
-            _ => return Ok(RawValue::Unquoted(self.rest_of_line())),
+        self.consume(1);
+        let value = match first_line(self.input).trim_start().chars().next() {
+            Some('\'') => self.read_quoted('\'')?.replace("\\'", "'"),
+            Some('"') => {
+                let template = unescape(self.read_quoted('"')?, &mut remarks);
+                expander.expand(&template, &mut remarks)?
+            }
+            _ => {
+                let template = strip_comment(self.read_line(), &mut remarks);
+                expander.expand(check_text(template)?, &mut remarks)?
+            }
+        };
+        Ok(Entry { line, name, value: Some(value), remarks })
+    }
+
+    /// Reads up to the separator or the end of the line.
+    fn read_name(&mut self) -> Result<&'a str, ErrorKind> {
+        let line = first_line(self.input);
+        let end = line.find(['=', ':']).unwrap_or(line.len());
+        let name = check_text(self.consume(end))?.trim_end();
+        let name = match name.split_once(char::is_whitespace) {
+            Some(("export", name)) => name.trim_start(),
+            _ => name,
         };
 
-        let rest = self.rest_of_line();
-        if rest.is_empty() {
-            Ok(text)
-        } else {
-            Err(error(start_line, "unexpected characters after closing quote".into()))
+        // Compose takes `Logging:Level=debug` for a variable named `Logging`.
+        let after_colon = line[end..].strip_prefix(':').unwrap_or_default();
+        let is_colon_in_name = after_colon.starts_with(|c: char| !c.is_whitespace());
+        // Compose rejects the slash, but the names in a label file have it.
+        let is_name_char = |c: char| c.is_alphanumeric() || "_-.[]/".contains(c);
+        if name.is_empty() || is_colon_in_name || !name.chars().all(is_name_char) {
+            return Err(ErrorKind::Name);
         }
+        Ok(name)
     }
 
-    /// Reads a quoted string, which may span multiple lines.
-    fn read_quoted(&mut self, quote: char, start_line: usize) -> Result<&'a str, DotenvError> {
+    /// Reads a quoted string, which may span several lines, and the comment after it.
+    fn read_quoted(&mut self, quote: char) -> Result<&'a str, ErrorKind> {
+        self.consume(self.input.len() - self.input.trim_start().len() + 1);
+
+        let end = find_closing_quote(self.input, quote).ok_or(ErrorKind::Unterminated(quote))?;
+        let inside = self.consume(end);
         self.consume(1);
 
-        let mut escaped = false;
-        for (index, c) in self.input.char_indices() {
-            if c == quote && !escaped {
-                let inside = self.consume(index);
-                self.consume(1);
-                return Ok(inside);
-            }
-            // A backslash escapes only inside double quotes, and only if it is not escaped itself.
-            escaped = quote == '"' && c == '\\' && !escaped;
+        if !ends_line(self.read_line()) {
+            return Err(ErrorKind::AfterQuote);
         }
-        Err(error(start_line, format!("unterminated {quote} quote")))
+        check_text(inside)
     }
 
-    /// Reads the rest of the line, excluding any comment.
-    fn rest_of_line(&mut self) -> &'a str {
-        let end = self.input.find('\n').unwrap_or(self.input.len());
-        let line = self.consume(end);
-
-        // `#` starts a comment only at the start or after whitespace, so `a#b` is a value.
-        let mut previous = ' ';
-        for (index, c) in line.char_indices() {
-            if c == '#' && previous.is_whitespace() {
-                return line[..index].trim();
-            }
-            previous = c;
-        }
-        line.trim()
+    fn read_line(&mut self) -> &'a str {
+        self.consume(first_line(self.input).len())
     }
 
     /// Consumes `length` bytes of input and updates the line number.
@@ -275,137 +215,85 @@ impl<'a> Parser<'a> {
     }
 }
 
-/// An unexpanded value with its surrounding quotes removed.
-enum RawValue<'a> {
-    SingleQuoted(&'a str),
-    Unquoted(&'a str),
-    DoubleQuoted(&'a str),
+fn first_line(text: &str) -> &str {
+    text.split_once('\n').map_or(text, |(line, _)| line)
 }
 
-/// Whether a backslash escapes the next character.
-#[derive(Clone, Copy)]
-enum Escapes {
-    Enabled,
-    Disabled,
+/// Returns whether the current line has at most a comment left.
+fn ends_line(rest: &str) -> bool {
+    let next = rest.chars().find(|c| *c == '\n' || !c.is_whitespace());
+    matches!(next, None | Some('\n' | '#'))
 }
 
-/// Decodes the escape sequence for the input following a backslash. Returns the decoded string and
-/// the sequence length, including the backslash.
-fn unescape(after: &str) -> (String, usize) {
-    let Some(next) = after.chars().next() else { return ("\\".into(), 1) };
-    let replacement = match next {
-        'n' => "\n".to_owned(),
-        'r' => "\r".to_owned(),
-        't' => "\t".to_owned(),
-        '$' | '"' | '\\' => next.to_string(),
-        other => format!("\\{other}"),
-    };
-    (replacement, 1 + next.len_utf8())
+fn check_text(text: &str) -> Result<&str, ErrorKind> {
+    swarm_text::check(text).map(|()| text).map_err(|_| ErrorKind::NotText)
 }
 
-fn validate_key(key: &str, line: usize) -> Result<String, DotenvError> {
-    let is_key_char = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '-' | '.');
-    if !key.is_empty() && key.chars().all(is_key_char) {
-        Ok(key.to_owned())
-    } else {
-        Err(error(
-            line,
-            "expected KEY=value, where KEY contains only letters, digits, _, - and .".into(),
-        ))
-    }
-}
-
-fn error(line: usize, message: String) -> DotenvError {
-    DotenvError { line, message }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn env() -> BTreeMap<String, String> {
-        [("HOST".to_owned(), "db".to_owned())].into()
-    }
-
-    fn value(text: &str) -> Option<String> {
-        let file = parse(text, &env()).unwrap();
-        assert_eq!(file.entries.len(), 1, "{text:?}");
-        file.entries[0].1.clone()
-    }
-
-    #[test]
-    fn parses_all_line_forms() {
-        for (text, expected) in [
-            ("A=b", Some("b")),
-            ("  export A = b ", Some("b")),
-            ("A=", Some("")),
-            ("A", None),
-            ("A=b # c", Some("b")),
-            ("A=#c", Some("")),
-            ("A=b#c", Some("b#c")),
-            ("A='b # ${HOST}'", Some("b # ${HOST}")),
-            ("A=\"b # ${HOST}\" # c", Some("b # db")),
-            ("A=\"x\\ty\\\"\\${HOST}\\q\"", Some("x\ty\"${HOST}\\q")),
-            ("A='two\nlines'", Some("two\nlines")),
-            ("A=${HOST}:${PORT:-1}", Some("db:1")),
-            ("A=$HOST-1$HOST", Some("db-1db")),
-            ("A=\"$HOST\\$HOST\"", Some("db$HOST")),
-            ("A='$HOST$$'", Some("$HOST$$")),
-            ("A=a$$HOST", Some("a$HOST")),
-            ("A=a=b", Some("a=b")),
-            ("\u{feff}# c\r\n\r\nA=b\r\n", Some("b")),
-        ] {
-            assert_eq!(value(text).as_deref(), expected, "{text:?}");
+fn find_closing_quote(text: &str, quote: char) -> Option<usize> {
+    let mut is_escaped = false;
+    for (index, c) in text.char_indices() {
+        // Compose rejects `'C:\data\'`, which is valid in a shell and has only one meaning.
+        if c == quote && (!is_escaped || (quote == '\'' && ends_line(&text[index + 1..]))) {
+            return Some(index);
         }
+        is_escaped = c == '\\' && !is_escaped;
     }
+    None
+}
 
-    #[test]
-    fn preserves_unresolved_dollar_sign_with_warning() {
-        for text in ["tiger$Forest9", "$apr1$Qx7d$abcDEF", "$HOSTS", "x$", "$5", "${}", "${"] {
-            for quoted in [text.to_owned(), format!("\"{text}\"")] {
-                let file = parse(&format!("B=1\nA={quoted}"), &env()).unwrap();
-                assert_eq!(file.entries[1].1.as_deref(), Some(text));
-                let lines: Vec<usize> = file.warnings.iter().map(|(line, _)| *line).collect();
-                let is_variable_like = text.contains(['F', 'Q', 'H']);
-                assert_eq!(lines, if is_variable_like { vec![2] } else { vec![] }, "{text}");
-                assert!(!format!("{:?}", file.warnings).contains("Forest9"));
+/// Returns the value in `text`, the unquoted rest of a line. A `#` starts a comment only after
+/// whitespace, so `a#b` and `#b` are values.
+fn strip_comment<'a>(text: &'a str, remarks: &mut Vec<Remark>) -> &'a str {
+    let mut hashes = text.match_indices('#').map(|(index, _)| text.split_at(index));
+    let Some((before, comment)) = hashes.find(|(before, _)| before.ends_with(char::is_whitespace))
+    else {
+        return text.trim();
+    };
+
+    let value = before.trim();
+    let starts_word = comment.trim_start_matches('#').starts_with(|c: char| !c.is_whitespace());
+    if value.is_empty() && starts_word {
+        remarks.push(Remark::AmbiguousComment);
+    } else if value.is_empty() || !before.ends_with(' ') {
+        remarks.push(Remark::Comment);
+    }
+    value
+}
+
+/// Decodes the escape sequences of a double-quoted value. An escaped dollar sign becomes `$$`.
+fn unescape(text: &str, remarks: &mut Vec<Remark>) -> String {
+    let mut out = String::with_capacity(text.len());
+    let mut chars = text.chars();
+    while let Some(c) = chars.next() {
+        if c != '\\' {
+            out.push(c);
+            continue;
+        }
+
+        match chars.next() {
+            Some('n') => out.push('\n'),
+            Some('r') => out.push('\r'),
+            Some('t') => out.push('\t'),
+            Some('$') => out.push_str("$$"),
+            Some(next @ ('"' | '\\')) => out.push(next),
+            next => {
+                if matches!(next, Some('a' | 'b' | 'f' | 'v' | '0')) {
+                    add_remark(remarks, Remark::LiteralBackslash);
+                }
+                out.push('\\');
+                out.extend(next);
             }
         }
     }
+    out
+}
 
-    #[test]
-    fn preserves_unset_placeholder_with_warning() {
-        let file = parse("A=1\nB=x${NOPE}y\n", &env()).unwrap();
-        assert_eq!(file.entries[1].1.as_deref(), Some("x${NOPE}y"));
-        let expected = "variable NOPE is not set: ${NOPE} is left unexpanded";
-        assert_eq!(file.warnings, [(2, expected.to_owned())]);
-    }
-
-    #[test]
-    fn environment_overrides_earlier_lines() {
-        let file = parse("HOST=file\nA=1\nB=${A}${HOST}\n", &env()).unwrap();
-        assert_eq!(file.entries[2], ("B".to_owned(), Some("1db".to_owned())));
-    }
-
-    #[test]
-    fn limits_exponential_expansion() {
-        let mut text = "A0=0123456789\n".to_owned();
-        (0..100).for_each(|n| text.push_str(&format!("A{}=$A{n}${{A{n}}}\n", n + 1)));
-        let error = parse(&text, &env()).unwrap_err();
-        assert!(error.line < 30 && error.message.contains("longer than"), "{error}");
-    }
-
-    #[test]
-    fn errors_include_line_but_not_value() {
-        for (text, expected) in [
-            ("A=1\nB C=s3cret", "line 2: expected KEY=value"),
-            ("A=1\n\n=s3cret", "line 3: expected KEY=value"),
-            ("A='s3cret", "line 1: unterminated ' quote"),
-            ("A='x' s3cret", "line 1: unexpected characters after closing quote"),
-        ] {
-            let message = parse(text, &env()).unwrap_err().to_string();
-            assert!(message.starts_with(expected), "{text:?}: {message}");
-            assert!(!message.contains("s3cret"), "{message}");
-        }
+/// Adds `remark` unless it repeats the last one.
+fn add_remark(remarks: &mut Vec<Remark>, remark: Remark) {
+    if remarks.last() != Some(&remark) {
+        remarks.push(remark);
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,163 +1,147 @@
-//! Env file parser compatible with `docker stack deploy` and `service create --env-file`. The value
-//! is the verbatim text after the first `=`, including dollar signs, quotes, whitespace and `#`.
+//! Parser for the env files of `docker stack deploy` and `service create --env-file`. The value is
+//! the verbatim text after the first `=`, including dollar signs, quotes, whitespace and `#`.
+//! [`first_difference`] finds the lines that mean something else in Compose.
 //!
-//! This module performs no I/O; `files` reads the files. Errors and warnings never include values,
-//! because env files contain passwords.
+//! This module performs no I/O. Its messages never include a value, which may be a password.
 
-/// An invalid line in an env file.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("line {line}: {message}")]
-pub struct EnvFileError {
-    /// Line number, starting at 1.
-    pub line: usize,
-    /// Description of the error.
-    pub message: String,
-}
+use crate::dotenv::{self, Entry, Error, ErrorKind};
 
-/// A parsed env file.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct EnvFile {
-    /// Variables in file order.
-    pub variables: Vec<(String, String)>,
-    /// Warnings about likely mistakes, formatted as `line 3: …`.
-    pub warnings: Vec<String>,
-}
+/// Warning for a name without a value that is not set. It omits the name, because the line may be
+/// part of a private key.
+pub const UNSET_WARNING: &str =
+    "variable has no value and is not set in the environment: skipping it";
 
-/// Parses an env file. A name without a value is resolved with `lookup`, the caller's environment,
-/// and is skipped if unset.
-pub fn parse(text: &str, lookup: impl Fn(&str) -> Option<String>) -> Result<EnvFile, EnvFileError> {
-    let mut file = EnvFile::default();
-    // Some Windows editors start a file with a byte order mark.
-    let text = text.trim_start_matches('\u{feff}');
-    for (index, line) in text.split('\n').enumerate() {
-        let line_number = index + 1;
-        let line = line.strip_suffix('\r').unwrap_or(line).trim_start_matches([' ', '\t']);
-        if line.is_empty() || line.starts_with('#') {
+/// Parses an env file.
+pub fn parse(text: &str) -> Result<Vec<Entry>, Error> {
+    let mut entries = Vec::new();
+    for (line, content) in (1..).zip(dotenv::normalize_line_ends(text).lines()) {
+        let content = content.trim_start();
+        if content.is_empty() || content.starts_with('#') {
             continue;
         }
 
-        let (name, value) = match line.split_once('=') {
+        let (name, value) = match content.split_once('=') {
             Some((name, value)) => (name, Some(value.to_owned())),
-            None => (line, None),
+            None => (content, None),
         };
-        check_name(name)
-            .map_err(|error| EnvFileError { line: line_number, message: error.to_string() })?;
-
-        let is_quoted = value.as_deref().is_some_and(is_quoted);
-        match value.or_else(|| lookup(name)) {
-            Some(value) if value.contains('\0') => {
-                let message = format!("value of {name} contains a NUL character");
-                return Err(EnvFileError { line: line_number, message });
-            }
-            Some(value) => file.variables.push((name.to_owned(), value)),
-            // Omit the name, because the line may be part of a multi-line private key.
-            None => file.warnings.push(format!(
-                "line {line_number}: variable has no value and is not set in the environment: \
-                 skipping it"
-            )),
-        }
-
-        if is_quoted {
-            file.warnings.push(format!(
-                "line {line_number}: the quotes around {name} are part of its value: remove them \
-                 if this is not intended"
-            ));
-        }
+        swarm_text::check(content).map_err(|_| Error { line, kind: ErrorKind::NotText })?;
+        check_name(name).map_err(|kind| Error { line, kind })?;
+        entries.push(Entry { line, name: name.to_owned(), value, remarks: Vec::new() });
     }
-
-    Ok(file)
+    Ok(entries)
 }
 
-/// The reason why the text before `=` is not a variable name.
-#[derive(Debug, thiserror::Error)]
-enum NameError {
-    #[error("remove \"export\": expected NAME=VALUE")]
-    Export,
-    #[error("missing variable name: expected NAME=VALUE")]
-    Missing,
-    #[error("variable name contains whitespace: expected NAME=VALUE")]
-    Whitespace,
-}
-
-fn check_name(name: &str) -> Result<(), NameError> {
+fn check_name(name: &str) -> Result<(), ErrorKind> {
     if name.starts_with("export ") {
-        return Err(NameError::Export);
+        return Err(ErrorKind::Export);
     }
-    if name.is_empty() {
-        return Err(NameError::Missing);
-    }
-    if name.contains(|c: char| c.is_whitespace() || c.is_control()) {
-        return Err(NameError::Whitespace);
+
+    // Files that were concatenated have a mark at the start of a later line.
+    let is_invisible =
+        |c: char| c.is_whitespace() || c.is_control() || c == swarm_text::BYTE_ORDER_MARK;
+    if name.is_empty() || name.contains(is_invisible) {
+        return Err(ErrorKind::Name);
     }
     Ok(())
 }
 
-fn is_quoted(value: &str) -> bool {
-    ['"', '\''].into_iter().any(|q| value.len() > 1 && value.starts_with(q) && value.ends_with(q))
+/// A line that Docker Swarm and Compose read differently.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("line {line}: {cause}")]
+pub struct Difference {
+    line: usize,
+    cause: Cause,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+enum Cause {
+    #[error("the quotes are part of the value in Docker Swarm, but not in Compose")]
+    Quotes,
+    #[error("the comment is part of the value in Docker Swarm, but not in Compose")]
+    Comment,
+    #[error("the dollar sign is literal in Docker Swarm, but not in Compose")]
+    Dollar,
+    #[error("the surrounding spaces are part of the value in Docker Swarm, but not in Compose")]
+    Whitespace,
+    #[error("valid in Docker Swarm, but not in Compose ({0})")]
+    Invalid(ErrorKind),
+}
+
+/// Compares the results of [`parse`] and of [`dotenv::parse`] for one file.
+pub fn first_difference(
+    verbatim: &[Entry],
+    compose: &Result<Vec<Entry>, Error>,
+) -> Option<Difference> {
+    let compose = match compose {
+        Ok(entries) => entries,
+        Err(Error { line, kind }) => {
+            return Some(Difference { line: *line, cause: Cause::Invalid(kind.clone()) });
+        }
+    };
+
+    let (entry, _) = verbatim.iter().zip(compose).find(|(a, b)| a.value != b.value)?;
+    let value = entry.value.as_deref().unwrap_or_default();
+    let cause = if value.trim_start().starts_with(['"', '\'']) {
+        Cause::Quotes
+    } else if value.contains(" #") || value.contains("\t#") {
+        Cause::Comment
+    } else if value.trim() != value {
+        Cause::Whitespace
+    } else {
+        Cause::Dollar
+    };
+    Some(Difference { line: entry.line, cause })
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use super::*;
 
-    fn read(text: &str) -> EnvFile {
-        parse(text, |name| (name == "HOST").then(|| "db".to_owned())).unwrap()
-    }
-
     #[test]
-    fn values_are_read_verbatim() {
-        for value in [
-            "tiger$Forest9",
-            "$apr1$Qx7d$abcDEF",
-            "$$",
-            "${HOST}",
-            "a # b",
-            "#",
-            "trailing  ",
-            "\tx",
-            "'x'y",
-            "a=b==",
-            "x\\n",
-            "ü€\u{200b}",
-            "",
-            "010",
-            "yes",
-            "{\"a\": \"b\"}",
+    fn values_are_read_verbatim_and_compared_with_compose() {
+        let env = [("HOST".to_owned(), "db".to_owned())].into();
+        for (value, cause) in [
+            ("", None),
+            ("#", None),
+            ("a=b==", None),
+            ("x\\n", None),
+            ("ü€\u{200b}", None),
+            ("{\"a\": \"b\"}", None),
+            ("$apr1$Qx7d$abcDEF", None),
+            ("\"a\"", Some(Cause::Quotes)),
+            ("8080 # port", Some(Cause::Comment)),
+            (" # optional", Some(Cause::Comment)),
+            ("$$", Some(Cause::Dollar)),
+            ("${HOST}", Some(Cause::Dollar)),
+            ("trailing  ", Some(Cause::Whitespace)),
+            ("\tx", Some(Cause::Whitespace)),
+            ("'x'y", Some(Cause::Invalid(ErrorKind::AfterQuote))),
         ] {
             for end in ["", "\n", "\r\n", "\r"] {
-                let file = read(&format!("# c\n\n  A={value}{end}"));
-                assert_eq!(file.variables, [("A".to_owned(), value.to_owned())], "{value:?}");
-                assert!(file.warnings.is_empty(), "{:?}", file.warnings);
+                let text = format!("# c\n\n  A={value}{end}");
+                let entries = parse(&text).unwrap();
+                assert_eq!(entries.len(), 1);
+                assert_eq!((&*entries[0].name, entries[0].value.as_deref()), ("A", Some(value)));
+
+                let compose = dotenv::parse(&text, &env, &BTreeMap::new());
+                let expected = cause.clone().map(|cause| Difference { line: 3, cause });
+                assert_eq!(first_difference(&entries, &compose), expected, "{value:?}");
             }
         }
     }
 
     #[test]
-    fn warnings_do_not_include_values() {
-        let file = read("\u{feff}A=\"s3cret\"\r\nHOST\r\nMIIEs3cret+/\r\n");
-        let expected = [("A", "\"s3cret\""), ("HOST", "db")].map(|(k, v)| (k.into(), v.into()));
-        assert_eq!(file.variables, expected);
-        assert_eq!(file.warnings.len(), 2, "{:?}", file.warnings);
-        assert!(file.warnings[0].starts_with("line 1: the quotes around A"), "{:?}", file.warnings);
-        assert!(
-            file.warnings[1].starts_with("line 3: variable has no value"),
-            "{:?}",
-            file.warnings
-        );
-        assert!(!file.warnings.join("").contains("s3cret"));
-    }
-
-    #[test]
-    fn errors_include_line_but_not_value() {
-        for (text, expected) in [
-            ("A=1\nB C=s3cret", "line 2: variable name contains whitespace"),
-            ("A=1\n\n=s3cret", "line 3: missing variable name"),
-            ("export A=s3cret", "line 1: remove \"export\""),
-            ("A=s3cret\0", "line 1: value of A contains a NUL"),
+    fn errors_name_the_line() {
+        for (text, line, kind) in [
+            ("A=1\nB C=s3cret", 2, ErrorKind::Name),
+            ("A=1\n\n=s3cret", 3, ErrorKind::Name),
+            ("A=1\n\u{feff}B=2", 2, ErrorKind::Name),
+            ("export A=s3cret", 1, ErrorKind::Export),
+            ("A=s3cret\0", 1, ErrorKind::NotText),
         ] {
-            let message = parse(text, |_| None).unwrap_err().to_string();
-            assert!(message.starts_with(expected), "{text:?}: {message}");
-            assert!(!message.contains("s3cret"), "{message}");
+            assert_eq!(parse(text), Err(Error { line, kind }), "{text:?}");
         }
     }
 }

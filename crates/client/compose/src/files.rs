@@ -108,10 +108,10 @@ pub fn from_working_dir(access: &dyn FileAccess, path: &Path) -> Result<PathBuf,
     Ok(path::clean(&absolute))
 }
 
-/// Reads a Compose or env file.
+/// Reads a Compose or env file. Its comments can have any bytes, so the parser checks the values.
 pub fn read_text(access: &dyn FileAccess, path: &Path) -> io::Result<String> {
     let bytes = access.read(path, MAX_TEXT_SIZE)?;
-    String::from_utf8(bytes).map_err(|_| io::Error::other("file is not valid UTF-8"))
+    Ok(swarm_text::decode_lossy(&bytes).into_owned())
 }
 
 /// Returns whether `error` means that there is no `.env` file. A directory with that name is often
@@ -129,22 +129,22 @@ pub fn apply_dotenv(
     report: &mut Report,
 ) -> Result<(), Diagnostic> {
     let file: Arc<str> = name.display().to_string().into();
-    let position_at = |line| Position { file: file.clone(), line, column: 1 };
-    let parsed = dotenv::parse(text, env).map_err(|error| Diagnostic {
-        position: Some(position_at(error.line)),
+    let diagnostic_at = |line, message| Diagnostic {
+        position: Some(Position { file: file.clone(), line, column: 1 }),
         path: String::new(),
-        message: error.message,
-    })?;
+        message,
+    };
+    let entries = dotenv::parse(text, inherited, env)
+        .map_err(|error| diagnostic_at(error.line, error.kind.to_string()))?;
 
-    for (line, warning) in parsed.warnings {
-        report.warn(&position_at(line), "", warning);
-    }
-
-    for (key, value) in parsed.entries {
-        if let Some(value) = value
-            && !inherited.contains_key(&key)
+    for entry in entries {
+        for remark in &entry.remarks {
+            report.add_remark(remark, diagnostic_at(entry.line, remark.to_string()));
+        }
+        if let Some(value) = entry.value
+            && !inherited.contains_key(&entry.name)
         {
-            env.insert(key, value);
+            env.insert(entry.name, value);
         }
     }
     Ok(())

@@ -1,7 +1,7 @@
 //! Variable interpolation: `$VAR`, `${VAR}`, `${VAR:-default}` and related forms as in
 //! `docker stack deploy`, plus the nested defaults and `:+` of `docker compose`. Only `${…}` is
 //! expanded inside a default, so `${AUTH:-me:$2y$05$x}` needs no escaping. The caller provides the
-//! environment.
+//! environment, and rejects the forms that the result lists as different in Compose.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 const MAX_DEPTH: usize = 16;
 /// Maximum size of an interpolated string in bytes, equal to the file size limit. Without a limit,
 /// referencing a large variable many times could exhaust memory.
-const MAX_LENGTH: usize = 4 << 20;
+pub(crate) const MAX_LENGTH: usize = 4 << 20;
 /// Maximum number of characters of an invalid placeholder to include in an error.
 const MAX_EXCERPT_CHARS: usize = 40;
 
@@ -20,8 +20,9 @@ pub struct Interpolated {
     pub text: String,
     /// Unset variables without a default, which were replaced with an empty string.
     pub unset_variables: Vec<String>,
-    /// Unbraced placeholders with a suffix that was parsed as a default, such as `$TAG-x`.
-    pub unbraced_defaults: Vec<String>,
+    /// The name and the operator of each unbraced placeholder whose suffix was parsed as a default,
+    /// such as `$TAG-x`.
+    pub unbraced_defaults: Vec<(String, String)>,
     /// Sequences left unexpanded only because they are inside a default: `$$`, and `$NAME` for a
     /// defined variable.
     pub unexpanded: Vec<String>,
@@ -54,9 +55,16 @@ pub fn interpolate(
     template: &str,
     env: &BTreeMap<String, String>,
 ) -> Result<Interpolated, InterpolateError> {
-    let mut interpolator = Interpolator { env, out: Interpolated::default() };
-    interpolator.out.text = interpolator.expand(template, 0)?;
-    Ok(interpolator.out)
+    Interpolator { env, dialect: Dialect::Swarm, out: Interpolated::default() }.run(template)
+}
+
+/// Like [`interpolate`], for `.env` files, which only Compose reads. An unbraced name has no default,
+/// and a default is expanded, except for the unset variables that `unexpanded` then lists.
+pub(crate) fn interpolate_as_compose(
+    template: &str,
+    env: &BTreeMap<String, String>,
+) -> Result<Interpolated, InterpolateError> {
+    Interpolator { env, dialect: Dialect::Compose, out: Interpolated::default() }.run(template)
 }
 
 /// Returns the length of the `${…}` placeholder at the start of `text`.
@@ -66,12 +74,24 @@ pub(crate) fn braced_length(text: &str) -> Option<usize> {
     Some("${".len() + end + "}".len())
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Dialect {
+    Swarm,
+    Compose,
+}
+
 struct Interpolator<'a> {
     env: &'a BTreeMap<String, String>,
+    dialect: Dialect,
     out: Interpolated,
 }
 
-impl Interpolator<'_> {
+impl<'a> Interpolator<'a> {
+    fn run(mut self, template: &str) -> Result<Interpolated, InterpolateError> {
+        self.out.text = self.expand(template, 0)?;
+        Ok(self.out)
+    }
+
     fn expand(&mut self, template: &str, depth: usize) -> Result<String, InterpolateError> {
         let mut text = String::with_capacity(template.len());
         let mut rest = template;
@@ -110,7 +130,7 @@ impl Interpolator<'_> {
         Ok(text)
     }
 
-    /// Expands a default value, in which only braced placeholders are substituted.
+    /// Expands a default value.
     fn expand_default(&mut self, text: &str, depth: usize) -> Result<String, InterpolateError> {
         // A default that is only the name of a defined variable is a reference, as in Compose, and
         // not a password.
@@ -130,8 +150,9 @@ impl Interpolator<'_> {
                     length
                 }
                 None => {
-                    let length = self.scan_literal(&rest[1..]) + 1;
-                    out.push_str(&rest[..length]);
+                    let length =
+                        if rest.starts_with("$$") { 2 } else { 1 + name_length(&rest[1..]) };
+                    out.push_str(self.expand_unbraced_in_default(&rest[..length]));
                     length
                 }
             };
@@ -144,18 +165,25 @@ impl Interpolator<'_> {
         Ok(out)
     }
 
-    /// Returns the length of the literal sequence following a dollar sign in a default. Records the
-    /// sequence if it would have been expanded outside a default.
-    fn scan_literal(&mut self, after_dollar: &str) -> usize {
-        let name = &after_dollar[..name_length(after_dollar)];
-        if after_dollar.starts_with('$') {
-            self.out.unexpanded.push("$$".to_owned());
-            return 1;
+    /// Returns the text for `sequence` in a default, which is `$$`, `$NAME` or `$`. Records the
+    /// sequence if Compose would replace it, but the dialect does not.
+    fn expand_unbraced_in_default<'s>(&mut self, sequence: &'s str) -> &'s str
+    where
+        'a: 's,
+    {
+        let replacement = match &sequence[1..] {
+            "" => return sequence,
+            "$" => Some("$"),
+            name => self.env.get(name).map(String::as_str),
+        };
+
+        match (self.dialect, replacement) {
+            (Dialect::Compose, Some(value)) => return value,
+            // An unset name is probably part of a password hash.
+            (Dialect::Swarm, None) => {}
+            _ => self.out.unexpanded.push(sequence.to_owned()),
         }
-        if self.env.contains_key(name) {
-            self.out.unexpanded.push(format!("${name}"));
-        }
-        name.len()
+        sequence
     }
 
     /// Returns the length of an unbraced placeholder, excluding the dollar sign. Records the
@@ -163,14 +191,13 @@ impl Interpolator<'_> {
     fn scan_unbraced(&mut self, after_dollar: &str) -> usize {
         let name_len = name_length(after_dollar);
         let tail = &after_dollar[name_len..];
-        let operator = tail.strip_prefix(':').unwrap_or(tail);
-        if name_len == 0 || !operator.starts_with(['-', '?']) {
+        let operator = ["-", "?", ":-", ":?"].into_iter().find(|text| tail.starts_with(text));
+        let Some(operator) = operator.filter(|_| self.dialect == Dialect::Swarm) else {
             return name_len;
-        }
+        };
 
-        let end = after_dollar.find('}').unwrap_or(after_dollar.len());
-        self.out.unbraced_defaults.push(format!("${}", &after_dollar[..end]));
-        end
+        self.out.unbraced_defaults.push((after_dollar[..name_len].to_owned(), operator.to_owned()));
+        after_dollar.find('}').unwrap_or(after_dollar.len())
     }
 
     /// Evaluates a placeholder body such as `VAR` or `VAR:-default`.
@@ -190,13 +217,12 @@ impl Interpolator<'_> {
             Some(operator) => (true, operator),
             None => (false, rest),
         };
-        let value =
-            self.env.get(name).filter(|value| !(empty_is_unset && value.is_empty())).cloned();
+        let value = self.env.get(name).filter(|value| !(empty_is_unset && value.is_empty()));
         let argument = operator.get(1..).unwrap_or_default();
 
         match (operator.chars().next(), value) {
             (None, _) if empty_is_unset => Err(invalid_template(placeholder)),
-            (None, Some(value)) | (Some('-' | '?'), Some(value)) => Ok(value),
+            (None, Some(value)) | (Some('-' | '?'), Some(value)) => Ok(value.clone()),
             (None, None) => {
                 self.out.unset_variables.push(name.to_owned());
                 Ok(String::new())
@@ -224,7 +250,7 @@ fn invalid_template(placeholder: &str) -> InterpolateError {
 }
 
 /// Returns the length of the variable name at the start of `text`.
-fn name_length(text: &str) -> usize {
+pub(crate) fn name_length(text: &str) -> usize {
     let is_name = |c: char| c == '_' || c.is_ascii_alphanumeric();
     if text.starts_with(|c: char| c.is_ascii_digit()) {
         return 0;
@@ -239,9 +265,19 @@ fn check_length(text: &str) -> Result<(), InterpolateError> {
 /// Error for placeholders nested deeper than `MAX_DEPTH`.
 struct TooDeep;
 
-/// Returns the offset of the `}` that closes a placeholder, skipping nested placeholders. The depth
-/// limit prevents quadratic scanning of input that contains many unclosed placeholders.
+/// Returns the offset of the `}` that closes a placeholder. As in Compose, a default can have pairs
+/// of braces, as in `${OPTIONS:-{}}`. A single `{` is literal.
 fn find_closing_brace(text: &str) -> Result<Option<usize>, TooDeep> {
+    match scan_braces(text, true) {
+        Ok(Some(end)) => Ok(Some(end)),
+        Ok(None) | Err(TooDeep) => scan_braces(text, false),
+    }
+}
+
+/// Returns the offset of the first `}` that closes no nested placeholder, and no plain brace if
+/// `pairs_plain_braces` is set. The depth limit prevents quadratic scanning of input that contains
+/// many unclosed placeholders.
+fn scan_braces(text: &str, pairs_plain_braces: bool) -> Result<Option<usize>, TooDeep> {
     let mut nesting_depth = 0_usize;
     let mut bytes = text.bytes().enumerate().peekable();
     while let Some((index, byte)) = bytes.next() {
@@ -250,14 +286,17 @@ fn find_closing_brace(text: &str) -> Result<Option<usize>, TooDeep> {
             (b'$', Some((_, b'$'))) => {
                 bytes.next();
             }
-            (b'$', Some((_, b'{'))) if nesting_depth == MAX_DEPTH => return Err(TooDeep),
             (b'$', Some((_, b'{'))) => {
                 nesting_depth += 1;
                 bytes.next();
             }
+            (b'{', _) if pairs_plain_braces => nesting_depth += 1,
             (b'}', _) if nesting_depth == 0 => return Ok(Some(index)),
             (b'}', _) => nesting_depth -= 1,
             _ => {}
+        }
+        if nesting_depth > MAX_DEPTH {
+            return Err(TooDeep);
         }
     }
     Ok(None)
@@ -289,6 +328,8 @@ mod tests {
             ("$TAG:80", "v9:80"),
             ("${EMPTY-d1}", ""),
             ("${NOPE:-{}}", "{}"),
+            ("${TAG:-{{.Node.Hostname}}}", "v9"),
+            ("${NOPE:-a{b}", "a{b"),
             ("${NOPE:-${TAG}}", "v9"),
             ("${NOPE:-a${NOPE:-b${TAG}c}d}", "abv9cd"),
             ("${TAG:+set}${EMPTY:+set}${EMPTY+there}${NOPE+there}", "setthere"),
@@ -345,7 +386,7 @@ mod tests {
     fn reports_missing_variables_and_unbraced_defaults() {
         let result = interpolate("$NOPE ${GONE} $TAG-x", &env()).unwrap();
         assert_eq!(result.unset_variables, ["NOPE", "GONE"]);
-        assert_eq!(result.unbraced_defaults, ["$TAG-x"]);
+        assert_eq!(result.unbraced_defaults, [("TAG".to_owned(), "-".to_owned())]);
         let result = interpolate("${NOPE:-$TAG $GONE $$}", &env()).unwrap();
         assert_eq!(result.unexpanded, ["$TAG", "$$"]);
     }

@@ -18,7 +18,6 @@ mod check;
 mod convert;
 mod diagnostic;
 mod discovery;
-mod dotenv;
 mod files;
 mod loader;
 mod merge;
@@ -36,6 +35,7 @@ mod variables;
 mod view;
 mod yaml;
 
+pub mod dotenv;
 pub mod env_file;
 pub mod interpolate;
 pub mod settings;
@@ -61,7 +61,7 @@ use project::Project;
 /// Reads and merges the Compose files that `options` select, and converts them to the specs of a
 /// stack.
 pub fn load(options: &LoadOptions) -> Result<Stack, ComposeErrors> {
-    let mut report = Report::default();
+    let mut report = Report::new(options.already_deployed);
     let Project { root, context, name, sources, profiles } =
         Project::read(options, true, &mut report)?;
     if options.access.is_partial() && !report.unset_variables.is_empty() {
@@ -108,7 +108,7 @@ pub fn to_yaml(value: &serde_json::Value) -> String {
 /// Secrets, configs and the env files of services are not read. The output can be deployed from any
 /// directory: paths are absolute and remaining dollar signs are escaped.
 pub fn render(options: &LoadOptions, interpolate: bool) -> Result<Rendered, ComposeErrors> {
-    let mut report = Report::default();
+    let mut report = Report::new(options.already_deployed);
     let Project { mut root, context, name, profiles, .. } =
         Project::read(options, interpolate, &mut report)?;
 

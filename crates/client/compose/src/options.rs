@@ -19,8 +19,7 @@ pub struct LoadOptions {
     /// Stack name. The default is `COMPOSE_PROJECT_NAME`, the top-level `name`, or the name of the
     /// project directory.
     pub name: Option<String>,
-    /// Files to merge, in order. The default is `COMPOSE_FILE`, or the file with a default name and
-    /// its override file.
+    /// Files to merge, in order. The default is `COMPOSE_FILE`, or the file with a default name.
     pub files: Vec<Source>,
     /// Profiles to enable, where `*` enables all. The default is `COMPOSE_PROFILES`.
     pub profiles: Vec<String>,
@@ -33,6 +32,9 @@ pub struct LoadOptions {
     /// Base of relative paths, and the directory that is searched for default files. The default is
     /// that of the first file.
     pub project_directory: Option<PathBuf>,
+    /// Whether the stack already runs from these files. Ambiguous input is then only a warning, and
+    /// keeps the meaning that it had in 0.1.0, so that an upgrade never prevents a repair.
+    pub already_deployed: bool,
 }
 
 impl LoadOptions {
@@ -46,6 +48,7 @@ impl LoadOptions {
             variables: BTreeMap::new(),
             env_files: Vec::new(),
             project_directory: None,
+            already_deployed: false,
         }
     }
 

@@ -164,8 +164,7 @@ pub fn format_scalar(scalar: &Scalar) -> String {
             | '\u{2028}'
             | '\u{2029}'
             | '\u{feff}'
-            | '\u{fffe}'
-            | '\u{ffff}' => {
+            | '\u{fffd}'..='\u{ffff}' => {
                 escaped.push_str(&format!("\\u{:04x}", u32::from(c)));
             }
             _ => escaped.push(c),

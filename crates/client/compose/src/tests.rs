@@ -11,6 +11,7 @@ mod network_policy;
 mod properties;
 mod rendering;
 mod routes;
+mod saved_files;
 mod single_host;
 mod volume_policy;
 

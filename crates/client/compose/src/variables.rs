@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::diagnostic::{Position, Report};
+use crate::diagnostic::{Diagnostic, Position, Report};
 use crate::interpolate::{InterpolateError, Interpolated, interpolate};
 use crate::node::{Node, Value};
 use crate::view::{error_at, join_path};
@@ -74,7 +74,7 @@ impl TreeInterpolator<'_> {
                 let Some(remaining) = self.remaining_bytes else { return false };
                 match self.interpolate_within(&scalar.text, remaining) {
                     Ok(result) => {
-                        emit_warnings(&result, &node.position, path, self.report);
+                        report_mistakes(&result, &node.position, path, self.report);
                         scalar.text = result.text;
                     }
                     Err(error) => {
@@ -113,8 +113,8 @@ enum ValueError {
     TotalTooLong,
 }
 
-/// Warns about placeholders that are likely mistakes.
-fn emit_warnings(result: &Interpolated, position: &Position, path: &str, report: &mut Report) {
+/// Reports unset variables, and the placeholders that Docker Swarm and Compose read differently.
+fn report_mistakes(result: &Interpolated, position: &Position, path: &str, report: &mut Report) {
     for name in &result.unset_variables {
         report.warn(
             position,
@@ -124,25 +124,25 @@ fn emit_warnings(result: &Interpolated, position: &Position, path: &str, report:
         report.unset_variables.entry(position.clone()).or_default().push(name.clone());
     }
 
-    for placeholder in &result.unbraced_defaults {
-        let braced = placeholder.trim_start_matches('$');
-        report.warn(
-            position,
-            path,
-            format!("\"{placeholder}\" is parsed as \"${{{braced}}}\": use braces"),
-        );
-    }
-
-    for literal in &result.unexpanded {
-        let hint = match literal.as_str() {
-            "$$" => "use $ for a single dollar sign".to_owned(),
-            name => format!("use ${{{}}} to expand the variable", name.trim_start_matches('$')),
+    let suffixes = result.unbraced_defaults.iter().map(|(name, operator)| {
+        format!(
+            "the text after \"${name}{operator}\" belongs to the placeholder in Docker Swarm, but not \
+             in Compose: write ${{{name}}}{operator} to keep the text, or ${{{name}{operator}…}}"
+        )
+    });
+    let literals = result.unexpanded.iter().map(|literal| {
+        let remedy = match literal.as_str() {
+            "$$" => "write $ for a single dollar sign, or set the variable".to_owned(),
+            name => format!("write ${{{}}} to expand the variable", name.trim_start_matches('$')),
         };
-        report.warn(
-            position,
-            path,
-            format!("\"{literal}\" is not expanded inside a default value: {hint}"),
-        );
+        format!(
+            "\"{literal}\" in a default value is literal in Docker Swarm, but not in Compose: {remedy}"
+        )
+    });
+
+    for message in suffixes.chain(literals) {
+        let position = Some(position.clone());
+        report.add_ambiguity(Diagnostic { position, path: path.to_owned(), message });
     }
 }
 

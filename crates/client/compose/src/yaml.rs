@@ -7,6 +7,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use granit_parser::{Event, Parser, ScalarStyle, Span, Tag};
+use swarm_text::NotText;
 
 use crate::diagnostic::{Diagnostic, Position};
 use crate::node::{Entry, MergeMode, NODE_OVERHEAD_BYTES, Node, Scalar, Value};
@@ -22,8 +23,12 @@ const MAX_MEMORY_BYTES: usize = 32 << 20;
 /// empty map.
 pub fn parse_documents(file: &Arc<str>, text: &str) -> Result<Vec<Node>, Diagnostic> {
     let mut builder = Builder { file: file.clone(), ..Builder::default() };
-    // Strip the byte order mark.
-    let text = text.trim_start_matches('\u{feff}');
+    // The stored files of 0.1.0 can start with a mark.
+    let text = text.trim_start_matches(swarm_text::BYTE_ORDER_MARK);
+    // The parser would take a NUL for the end of the file.
+    if let Some(index) = text.lines().position(|line| line.contains('\0')) {
+        return Err(syntax_error(&builder.position_at(index + 1, 0), NotText::REASON));
+    }
 
     for event in Parser::new_from_str(text) {
         let (event, span) = event.map_err(|error| {
@@ -37,6 +42,9 @@ pub fn parse_documents(file: &Arc<str>, text: &str) -> Result<Vec<Node>, Diagnos
             };
             syntax_error(&position, message)
         })?;
+        if let Some(line) = find_invalid_bytes(text, &event, &span) {
+            return Err(syntax_error(&builder.position_at(line, 0), NotText::REASON));
+        }
         builder.handle_event(event, &span)?;
     }
 
@@ -44,6 +52,15 @@ pub fn parse_documents(file: &Arc<str>, text: &str) -> Result<Vec<Node>, Diagnos
         return Ok(vec![Node::new(Value::Map(Vec::new()), &builder.position_at(1, 0))]);
     }
     Ok(builder.documents)
+}
+
+/// Returns the line at which a scalar has bytes that are not text. An escape sequence can produce any
+/// character.
+fn find_invalid_bytes(text: &str, event: &Event<'_>, span: &Span) -> Option<usize> {
+    let Event::Scalar { value, .. } = event else { return None };
+    swarm_text::check(value).err()?;
+    let error = swarm_text::check(text.get(span.byte_range()?)?).err()?;
+    Some(span.start.line() + error.line - 1)
 }
 
 /// Parses the first document.

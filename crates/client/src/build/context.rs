@@ -124,7 +124,8 @@ fn read_ignore_file(path: &Path) -> io::Result<Ignore> {
 }
 
 fn read_text(path: &Path) -> io::Result<String> {
-    fs::read_to_string(path).map_err(read_error(path))
+    let text = fs::read(path).and_then(|data| Ok(swarm_text::decode_with_comments(&data)?));
+    text.map_err(read_error(path))
 }
 
 #[cfg(test)]

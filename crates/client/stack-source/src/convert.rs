@@ -57,6 +57,7 @@ fn load(
         profiles: options.profiles.clone(),
         variables: options.variables.clone(),
         project_directory,
+        already_deployed: options.already_deployed,
         ..swarm_compose::LoadOptions::new(access)
     })
     .map_err(SourceError::invalid_content)?;

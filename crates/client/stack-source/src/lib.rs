@@ -42,6 +42,7 @@ pub use converter::Converter;
 #[cfg(target_os = "linux")]
 pub use launcher::StackHelper;
 pub use stack::{ConvertRequest, ConvertedStack, LoadOptions, ServiceSettings, SettingsRequest};
+pub use swarm_compose::dotenv;
 pub use swarm_compose::settings::{ENVIRONMENT_PREFIX, Settings};
 #[cfg(target_os = "linux")]
 pub use swarm_git::PROGRAM;

@@ -19,6 +19,9 @@ pub struct LoadOptions {
     pub profiles: Vec<String>,
     /// The only variables for interpolation, apart from those in the source's `.env` file.
     pub variables: BTreeMap<String, String>,
+    /// See `swarm_compose::LoadOptions::already_deployed`.
+    #[serde(default)]
+    pub already_deployed: bool,
 }
 
 /// A stack whose files are in memory. Missing files and variables are treated as

@@ -9,7 +9,7 @@ use swarm_rpc::{ListIdentityProvidersRequest, SetIdentityProviderRequest};
 use crate::client::{Client, call};
 use crate::commands::cluster::get_cluster;
 use crate::commands::user;
-use crate::input::{read_secret, read_utf8};
+use crate::input::{read_secret, read_text};
 use crate::output;
 use crate::output::listing::{Column, ListFlags, Listing};
 use crate::output::record::Record;
@@ -83,7 +83,7 @@ impl SetFlags {
     async fn run(self, client: &Client) -> Result<()> {
         let for_jobs = self.audience.is_some();
         let ca_pem = match &self.ca_file {
-            Some(file) => read_utf8(file).await?,
+            Some(file) => read_text(file).await?,
             None => String::new(),
         };
         let provider = IdentityProvider {

@@ -2,7 +2,7 @@
 
 use std::io::{self, IsTerminal};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Result, bail, ensure};
 use clap::Args;
 use swarm_api::signing::MAX_KEY_FILE_SIZE;
 use swarm_rpc::KeyFile;
@@ -30,8 +30,7 @@ impl PasswordFlag {
 
         let pem = read_pem(path).await?;
         let password = if self.password_stdin {
-            let text = String::from_utf8(super::read("-").await?);
-            text.context("the password is not UTF-8")?.trim_end_matches(['\r', '\n']).to_owned()
+            super::read_credential("-").await?
         } else if !pem.contains("-----BEGIN ENCRYPTED ") {
             String::new()
         } else if let Ok(password) = std::env::var(PASSWORD_VARIABLE) {
@@ -49,7 +48,7 @@ impl PasswordFlag {
 
 /// Reads a PEM file with a key.
 pub async fn read_pem(path: &str) -> Result<String> {
-    match String::from_utf8(super::read(path).await?) {
+    match swarm_text::decode(&super::read(path).await?) {
         Ok(text) if text.len() <= MAX_KEY_FILE_SIZE && text.contains("-----BEGIN ") => Ok(text),
         _ => bail!("{path} is not a key: expected a PEM file of at most {MAX_KEY_FILE_SIZE} bytes"),
     }

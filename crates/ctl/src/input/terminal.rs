@@ -2,7 +2,7 @@
 
 use std::io::{self, BufRead, IsTerminal};
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use swarm_platform::terminal::InputMode;
 
 use crate::output;
@@ -28,7 +28,7 @@ pub fn prompt_line(prompt: &str) -> Result<String> {
 
 /// Reads a line from stdin, without surrounding whitespace.
 pub fn read_line() -> Result<String> {
-    let mut line = String::new();
-    io::stdin().lock().read_line(&mut line)?;
-    Ok(line.trim().to_owned())
+    let mut line = Vec::new();
+    io::stdin().lock().read_until(b'\n', &mut line)?;
+    Ok(swarm_text::decode(&line).context("failed to read stdin")?.trim().to_owned())
 }

@@ -36,8 +36,7 @@ impl Login {
     pub async fn new(flags: &LoginFlags) -> Result<Self> {
         let mut password = None;
         if let Some(file) = &flags.sudo_password_file {
-            let text = String::from_utf8(input::read(file).await?).ok();
-            let text = text.with_context(|| format!("invalid password in {file}: not UTF-8"))?;
+            let text = input::read_credential(file).await?;
             password = Some(text.lines().next().unwrap_or_default().to_owned());
         }
 

@@ -68,17 +68,17 @@ impl CredentialStore {
     }
 
     fn load(path: PathBuf) -> Result<Self> {
-        let text = match fs::read(&path) {
+        let text = match crate::input::read_text_file(&path) {
             // Docker treats an empty file like a missing one.
-            Ok(text) if text.trim_ascii().is_empty() => b"{}".to_vec(),
+            Ok(text) if text.trim_ascii().is_empty() => "{}".to_owned(),
             Ok(text) => text,
-            Err(error) if error.kind() == ErrorKind::NotFound => b"{}".to_vec(),
+            Err(error) if error.kind() == ErrorKind::NotFound => "{}".to_owned(),
             Err(error) => {
                 return Err(error).with_context(|| format!("failed to read {}", path.display()));
             }
         };
 
-        let config = serde_json::from_slice(&text)
+        let config = serde_json::from_str(&text)
             .with_context(|| format!("{} is not valid JSON", path.display()))?;
         Ok(Self { path, config })
     }

@@ -65,8 +65,7 @@ impl LoginFlags {
     /// Returns the username and password, prompting for missing values if stdin is a terminal.
     async fn read_credentials(self) -> Result<(String, String)> {
         if self.password_stdin {
-            let password = String::from_utf8(input::read("-").await?)?;
-            let password = password.trim_end_matches(['\r', '\n']).to_owned();
+            let password = input::read_credential("-").await?;
             return Ok((self.username.unwrap_or_default(), password));
         }
 

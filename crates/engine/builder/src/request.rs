@@ -246,7 +246,8 @@ impl Context {
     pub async fn read_text(&self, path: &str) -> Result<Option<String>> {
         let tree = self.tree();
         let path = path.to_owned();
-        spawn_blocking(move || read_file(&tree, Path::new(&path))).await?
+        let data = spawn_blocking(move || read_file(&tree, Path::new(&path))).await??;
+        Ok(data.map(|data| swarm_text::decode_lossy(&data).into_owned()))
     }
 
     /// Reads the Dockerfile at `path`, and removes it from the context if `.dockerignore` excludes
@@ -264,14 +265,16 @@ impl Context {
         let path = path.to_owned();
         spawn_blocking(move || {
             let (path, text) = find_dockerfile(&tree, path)?;
-            let mut patterns = read_file(&tree, Path::new(DOCKERIGNORE))?.unwrap_or_default();
-            let ignore = Ignore::parse(&patterns).map_err(BuildError::rejected)?;
+            let patterns = read_file(&tree, Path::new(DOCKERIGNORE))?.unwrap_or_default();
+            let ignore = Ignore::parse(&swarm_text::decode_lossy(&patterns));
+            let ignore = ignore.map_err(BuildError::rejected)?;
 
             // The random name that the CLI has appended would make `COPY . .` miss the cache.
             let appended = format!("\n{path}\n");
-            if path.starts_with(TEMP_DOCKERFILE_PREFIX) && patterns.ends_with(&appended) {
-                patterns.truncate(patterns.len() - appended.len());
-                restore_file(&tree, Path::new(DOCKERIGNORE), &patterns)?;
+            if path.starts_with(TEMP_DOCKERFILE_PREFIX)
+                && let Some(original) = patterns.strip_suffix(appended.as_bytes())
+            {
+                restore_file(&tree, Path::new(DOCKERIGNORE), original)?;
             }
 
             for path in [path.as_str(), DOCKERIGNORE] {
@@ -320,19 +323,19 @@ fn find_dockerfile(tree: &Tree, path: String) -> Result<(String, String)> {
     let lowercase = (path == "Dockerfile").then(|| path.to_lowercase());
     for candidate in [path.clone()].into_iter().chain(lowercase) {
         match read_file(tree, Path::new(&candidate))? {
-            Some(text) if text.is_empty() => {
+            Some(data) if data.is_empty() => {
                 let name = dockerfile_display_name(&candidate);
                 let message = format!("the Dockerfile ({name}) cannot be empty");
                 return Err(BuildError::Rejected(message));
             }
-            Some(text) => return Ok((candidate, text)),
+            Some(data) => return Ok((candidate, swarm_text::decode_lossy(&data).into_owned())),
             None => {}
         }
     }
     Err(BuildError::NoDockerfile(path))
 }
 
-fn read_file(tree: &Tree, path: &Path) -> Result<Option<String>> {
+fn read_file(tree: &Tree, path: &Path) -> Result<Option<Vec<u8>>> {
     let context = || format!("read {}", path.display());
     let walk = tree.resolve(path, true).map_err(BuildError::io(context()))?;
     let Some(file) = walk.target().filter(|node| node.meta.is_file()) else { return Ok(None) };
@@ -341,18 +344,17 @@ fn read_file(tree: &Tree, path: &Path) -> Result<Option<String>> {
         return Err(BuildError::Rejected(message));
     }
 
-    let bytes = std::fs::read(file.host_path()).map_err(BuildError::io(context()))?;
-    Ok(Some(String::from_utf8_lossy(&bytes).into_owned()))
+    std::fs::read(file.host_path()).map(Some).map_err(BuildError::io(context()))
 }
 
 /// Restores a file's original contents and modification time, so that it does not differ between
 /// builds.
-fn restore_file(tree: &Tree, path: &Path, text: &str) -> Result<()> {
+fn restore_file(tree: &Tree, path: &Path, data: &[u8]) -> Result<()> {
     let context = || format!("write {}", path.display());
     let walk = tree.resolve(path, true).map_err(BuildError::io(context()))?;
     let Some(file) = walk.target() else { return Ok(()) };
     let write = || {
-        std::fs::write(file.host_path(), text)?;
+        std::fs::write(file.host_path(), data)?;
         File::options().write(true).open(file.host_path())?.set_modified(file.meta.modified()?)
     };
     write().map_err(BuildError::io(context()))

@@ -30,6 +30,7 @@ pub use feature::Backup;
 pub use reader::BackupReader;
 pub use repository_client::{ProcessClient, RepositoryClient, RepositoryError};
 pub use storage::StorageKind;
+pub use target::password_with_mark;
 
 /// The error of a [`BackupReader`] or [`RepositoryClient`]. Its message is shown to the user.
 pub type AccessError = Box<dyn std::error::Error + Send + Sync>;

@@ -30,17 +30,22 @@ const MAX_TARGETS: usize = 32;
 pub(crate) async fn set(
     context: &ControlContext,
     client: &Arc<dyn RepositoryClient>,
-    request: SetBackupTargetRequest,
+    mut request: SetBackupTargetRequest,
 ) -> Result<SetBackupTargetResponse, ApiError> {
     let view = context.view().await?;
-    let (target, credentials) = resolve(&view, &request)?;
+    let (target, mut credentials) = resolve(&view, &request)?;
 
     // The transaction rejects a name that is taken, unless this request is a retry.
     let is_duplicate = !request.update && find(&view, &target.name).is_ok();
     let is_checked = !request.skip_check && !is_duplicate;
     let mut contents = None;
     if is_checked && changes_access(&view, &target, &credentials) {
-        let result = contents::read(&**client, &view, &target, &credentials).await;
+        let mut result = contents::read(&**client, &view, &target, &credentials).await;
+        if matches!(result, Err(ReadError::WrongPassword)) {
+            credentials.password = password_with_mark(&credentials.password);
+            result = contents::read(&**client, &view, &target, &credentials).await;
+            request.credentials.get_or_insert_default().password.clone_from(&credentials.password);
+        }
         contents = Some(result.map_err(|error| rejection(&target, error))?);
     }
     if is_checked && changes_storage(&view, &target) {
@@ -60,6 +65,12 @@ pub(crate) async fn set(
 
     let stored = find(&context.store.view(), &target.name)?.clone();
     Ok(SetBackupTargetResponse { target: Some(stored), contents })
+}
+
+/// Returns the password that 0.1.0 read from a file with a byte order mark. The backups of such a
+/// target open only with the mark, so this is tried if `password` is wrong.
+pub fn password_with_mark(password: &str) -> String {
+    format!("{}{password}", swarm_text::BYTE_ORDER_MARK)
 }
 
 /// Returns the validated target and credentials that the request would store.
@@ -148,6 +159,9 @@ fn keep_stored_values(
     }
 
     let old = stored_credentials(view, &target.name)?;
+    if old.password == password_with_mark(&credentials.password) {
+        credentials.password.clone_from(&old.password);
+    }
     keep_if_omitted(&mut credentials.password, &old.password);
     if !validate::is_directory(target) {
         keep_if_omitted(&mut credentials.access_key_id, &old.access_key_id);

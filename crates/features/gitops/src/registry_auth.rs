@@ -27,7 +27,8 @@ impl RegistryLogins {
     pub fn from_secret(secret: &Secret) -> Result<Self, InvalidRegistryAuth> {
         let invalid = || InvalidRegistryAuth(secret.name().to_owned());
         let data = secret.spec.as_ref().map_or(&[][..], |spec| &spec.data);
-        let config: Map<String, Value> = serde_json::from_slice(data).map_err(|_| invalid())?;
+        let text = swarm_text::decode(data).map_err(|_| invalid())?;
+        let config: Map<String, Value> = serde_json::from_str(&text).map_err(|_| invalid())?;
         let auths = config.get("auths").and_then(Value::as_object).ok_or_else(invalid)?;
 
         let mut logins = Vec::new();

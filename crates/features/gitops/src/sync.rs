@@ -198,7 +198,7 @@ impl Run<'_> {
             if plan::should_report_outage(follow, &self.attempt.commit) {
                 self.report(SyncOutcome::Started, "").await.map_err(Failure::Status)?;
             }
-            self.deploy(&repository, rebuild).await?;
+            self.deploy(&repository, step, rebuild).await?;
         } else if step == Step::Confirm {
             self.report(SyncOutcome::Unchanged, "").await.map_err(Failure::Status)?;
         }
@@ -240,6 +240,7 @@ impl Run<'_> {
     async fn deploy(
         &self,
         repository: &Repository,
+        step: Step,
         rebuild: Option<&Rebuild>,
     ) -> Result<(), Failure> {
         let Target { name, spec, .. } = self.target;
@@ -251,6 +252,7 @@ impl Run<'_> {
             files: spec.paths.clone(),
             profiles: spec.profiles.clone(),
             variables: self.target.variables.clone(),
+            already_deployed: step != Step::Deploy,
         };
         let (mut stack, checkout) = source.load(repository, commit, &options).await?;
 

@@ -36,6 +36,7 @@ pub mod problems;
 pub mod remedy;
 mod resolve;
 mod rpc;
+mod secret_variables;
 pub mod symptoms;
 mod validate;
 pub(crate) mod warnings;
@@ -163,6 +164,7 @@ fn prepare_spec(
     // Scaling needs no access to the secrets, which an operator lacks in a stack with host access.
     let is_scaling = before.is_some_and(|before| only_scales_or_restarts(before, &spec));
     resolve::check_variables(context.client.as_ref().filter(|_| !is_scaling), view, &spec)?;
+    secret_variables::check(view, &spec)?;
 
     // Once the images have been verified, their tags are replaced with the verified digests.
     if context.admission().has_evidence() && admission::is_required(stored, &spec) {

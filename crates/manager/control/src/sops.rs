@@ -72,7 +72,7 @@ async fn decrypt(
     for RequestedSecret { spec, .. } in &secrets {
         // Invalid UTF-8 is not rejected here. The helper process that decrypts the file then fails
         // to parse it or to verify its MAC, and its error names the line.
-        let text = String::from_utf8_lossy(&spec.data).into_owned();
+        let text = swarm_text::decode_lossy(&spec.data).into_owned();
         files.push(EncryptedFile { text, source: spec.sops.clone().unwrap_or_default() });
     }
 

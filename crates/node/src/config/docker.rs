@@ -42,8 +42,7 @@ pub fn import(path: &Path) -> Result<()> {
 /// Converts the contents of `daemon.json`. Fails if it is not a JSON object or a known key has the
 /// wrong type.
 pub(super) fn convert(text: &str) -> Result<Conversion> {
-    // As in Docker, the file may be empty or start with a byte order mark.
-    let text = text.trim_start_matches('\u{feff}');
+    // As in Docker, the file may be empty.
     let text = if text.trim().is_empty() { "{}" } else { text };
     let document: BTreeMap<String, serde_json::Value> = serde_json::from_str(text)?;
 

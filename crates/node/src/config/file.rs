@@ -29,7 +29,7 @@ pub fn read(path: &Path) -> io::Result<String> {
     if bytes.len() as u64 > MAX_FILE_SIZE {
         return Err(io::Error::other(format!("file exceeds {} KiB", MAX_FILE_SIZE >> 10)));
     }
-    String::from_utf8(bytes).map_err(io::Error::other)
+    Ok(swarm_text::decode_with_comments(&bytes)?)
 }
 
 /// Parses `text`, the contents of `path`, and validates each value. Returns the first error in the

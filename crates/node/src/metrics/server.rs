@@ -284,7 +284,7 @@ pub fn check_token(token: &str, file: &Path) -> Result<()> {
 }
 
 async fn read_token(file: &Path) -> std::io::Result<String> {
-    Ok(tokio::fs::read_to_string(file).await?.trim().to_owned())
+    Ok(swarm_text::decode(&tokio::fs::read(file).await?)?.trim().to_owned())
 }
 
 #[cfg(test)]

@@ -10,9 +10,9 @@ use zeroize::Zeroizing;
 /// Reads a key from `file` if specified, or else from standard input with echo disabled.
 pub fn read_key(label: &str, file: Option<&Path>) -> Result<Zeroizing<String>> {
     if let Some(file) = file {
-        let text = std::fs::read_to_string(file)
-            .with_context(|| format!("failed to read {}", file.display()))?;
-        return Ok(Zeroizing::new(text));
+        let failure = || format!("failed to read {}", file.display());
+        let data = Zeroizing::new(std::fs::read(file).with_context(failure)?);
+        return Ok(Zeroizing::new(swarm_text::decode_credential(&data).with_context(failure)?));
     }
 
     let line = if io::stdin().is_terminal() {
@@ -41,9 +41,9 @@ pub fn confirm(question: &str) -> Result<bool> {
 }
 
 fn read_line() -> io::Result<Zeroizing<String>> {
-    let mut line = Zeroizing::new(String::new());
-    io::stdin().lock().read_line(&mut line)?;
-    Ok(line)
+    let mut line = Zeroizing::new(Vec::new());
+    io::stdin().lock().read_until(b'\n', &mut line)?;
+    Ok(Zeroizing::new(swarm_text::decode_credential(&line)?))
 }
 
 fn read_line_no_echo() -> Result<Zeroizing<String>> {

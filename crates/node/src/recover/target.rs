@@ -5,10 +5,11 @@ use std::path::Path;
 
 use anyhow::{Context, Result, bail};
 use swarm_api::{BackupCredentials, BackupRepository};
-use swarm_backup::ProcessClient;
+use swarm_backup::{ProcessClient, RepositoryError, password_with_mark};
 use swarm_manager::snapshot::recovery::RecoveredState;
 use swarm_manager::snapshot::schedule;
 use swarm_spec::backup::{CLUSTER_REPOSITORY, Location};
+use swarm_volume::job::ErrorKind;
 
 use super::prompt;
 use crate::args::{Args, RecoverArgs};
@@ -20,11 +21,24 @@ pub fn is_selected(options: &RecoverArgs) -> bool {
 
 /// Downloads the selected snapshot into the empty directory `dir`, and reads it.
 pub fn read(args: &Args, options: &RecoverArgs, dir: &Path) -> Result<RecoveredState> {
-    let repository = repository(options)?;
+    let file = options
+        .password_file
+        .as_deref()
+        .context("--password-file is required to recover from a backup target")?;
+    let password = prompt::read_key("password", Some(file))?;
+    let mut repository = repository_with(options, &password)?;
     let client = ProcessClient::new(args.volume_program()?, args.node_name());
 
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let result = runtime.block_on(client.restore(&repository, options.snapshot.clone(), dir));
+    let download = |repository: &BackupRepository| {
+        runtime.block_on(client.restore(repository, options.snapshot.clone(), dir))
+    };
+    let mut result = download(&repository);
+    if matches!(&result, Err(RepositoryError::Job(error)) if error.kind == ErrorKind::WrongPassword)
+    {
+        repository = repository_with(options, &password_with_mark(&password))?;
+        result = download(&repository);
+    }
     result.with_context(|| format!("failed to download a snapshot from {}", repository.url))?;
 
     let file = schedule::list(dir)?.pop().context("the backup contains no cluster snapshot")?;
@@ -32,16 +46,9 @@ pub fn read(args: &Args, options: &RecoverArgs, dir: &Path) -> Result<RecoveredS
     Ok(RecoveredState::from_snapshot(Path::new(&file.path), &key)?)
 }
 
-fn repository(options: &RecoverArgs) -> Result<BackupRepository> {
+fn repository_with(options: &RecoverArgs, password: &str) -> Result<BackupRepository> {
     let url = options.from.to_string_lossy().into_owned();
     let is_s3 = matches!(Location::parse(&url)?, Location::S3 { .. });
-
-    let file = options
-        .password_file
-        .as_deref()
-        .context("--password-file is required to recover from a backup target")?;
-    let password = prompt::read_key("password", Some(file))?;
-    let password = password.trim_end_matches(['\r', '\n']);
 
     let mut credentials = BackupCredentials {
         password: swarm_ca::repository_password(password, CLUSTER_REPOSITORY),
@@ -55,7 +62,8 @@ fn repository(options: &RecoverArgs) -> Result<BackupRepository> {
     }
 
     let ca_pem = match &options.ca_file {
-        Some(path) => fs::read_to_string(path)
+        Some(path) => fs::read(path)
+            .and_then(|data| Ok(swarm_text::decode(&data)?))
             .with_context(|| format!("failed to read {}", path.display()))?,
         None => String::new(),
     };

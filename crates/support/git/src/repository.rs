@@ -33,10 +33,12 @@ impl std::fmt::Debug for Credentials {
 impl Credentials {
     /// Creates credentials from the data of a secret.
     pub fn from_secret(data: &[u8]) -> Result<Self, SourceError> {
-        let text = std::str::from_utf8(data).map_err(|_| {
-            invalid("the credentials are not text: expected a token, USER:PASSWORD or an SSH key")
+        let text = swarm_text::decode_credential(data).map_err(|error| {
+            invalid(format!(
+                "the credentials are not a token, USER:PASSWORD or an SSH key: {error}"
+            ))
         })?;
-        Ok(Self(text.to_owned()))
+        Ok(Self(text))
     }
 
     fn is_private_key(&self) -> bool {
@@ -93,6 +95,11 @@ fn invalid(message: impl Into<String>) -> SourceError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn token_has_no_mark_or_line_end() {
+        assert_eq!(Credentials::from_secret(b"\xef\xbb\xbftoken\r\n").unwrap().0, "token");
+    }
 
     #[test]
     fn private_key_is_never_sent_over_http() {

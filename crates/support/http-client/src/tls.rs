@@ -90,7 +90,7 @@ pub fn read_pem_file(path: &Path) -> Result<Vec<u8>, Error> {
         if !metadata.is_file() || metadata.len() > MAX_FILE_SIZE {
             return Err(io::Error::other("not a PEM file"));
         }
-        std::fs::read(path)
+        Ok(swarm_text::decode_lossy(&std::fs::read(path)?).into_owned().into_bytes())
     });
     data.map_err(|error| Error::Invalid(format!("failed to read {}: {error}", path.display())))
 }

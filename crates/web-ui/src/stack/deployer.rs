@@ -173,6 +173,7 @@ impl Deployer {
             };
             let edited = self.converter.settings(request).await?;
             files.contents.insert(edited.file, edited.text);
+            files.options.already_deployed = false;
         }
         Ok(files)
     }

@@ -97,6 +97,7 @@ fn parse_files(stack: &str, fields: Fields<'_>) -> Result<ConvertRequest, FormEr
         files: top_level,
         profiles: profiles.map(str::to_owned).collect(),
         variables: BTreeMap::new(),
+        already_deployed: false,
     };
     Ok(ConvertRequest { options, contents })
 }
@@ -110,6 +111,7 @@ pub fn stored_files(name: &str, stack: &GetStackResponse) -> ConvertRequest {
         files: top_level.map(|file| file.name.clone()).collect(),
         profiles: stack.profiles.clone(),
         variables: BTreeMap::new(),
+        already_deployed: true,
     };
     let contents = files.into_iter().map(|file| (file.name, file.text)).collect();
     ConvertRequest { options, contents }

@@ -106,7 +106,7 @@ fn options(current: &GetStackResponse) -> Html {
             "Variables"
             textarea name="variables" rows="4" spellcheck="false" placeholder="NAME=VALUE" {}
             small {
-                "One per line. The stack stores the values for later edits."
+                "One per line, as in a .env file. The stack stores the values for later edits."
                 @if !current.variables.is_empty() {
                     " Already stored: " (current.variables.join(", "))
                 }

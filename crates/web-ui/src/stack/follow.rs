@@ -45,7 +45,7 @@ const CREDENTIALS_HINT: &str =
     "For a private repository: the name of a secret with a token, USER:PASSWORD or an SSH key.";
 
 fn more_options(spec: &FollowSpec, permissions: &Permissions) -> Html {
-    let variables_hint = "One NAME=VALUE per line. Other variables of the stack keep their values.";
+    let variables_hint = "One per line, as in a .env file. Other variables keep their values.";
     let webhook_hint = "The name of the secret that signs push events. If empty, only polls.";
     let registry_hint = "For private images: the name of a secret with a Docker config.json.";
     let allow_hint = "What the stack may use, one per line, such as port=8080 or domain=shop.test.";

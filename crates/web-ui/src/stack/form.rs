@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use swarm_api::VariableChanges;
 use swarm_api::duration::DurationError;
 use swarm_api::name::NameError;
+use swarm_stack_source::dotenv::{self, Entry, Remark};
 
 /// Maximum number of files in the editor.
 pub const MAX_FILES: usize = 256;
@@ -21,6 +22,12 @@ pub enum FormError {
     /// Lines count from 1. The line itself is not included, because it can contain a secret.
     #[error("variables, line {line}: expected NAME=VALUE")]
     Variable { line: usize },
+    #[error("variables, {0}")]
+    VariableSyntax(dotenv::Error),
+    #[error(
+        "variables, line {line}: {remark}; a value in single quotes is stored as it is written"
+    )]
+    UnclearVariable { line: usize, remark: Remark },
     #[error("invalid environment variable {0:?}: each needs a unique name without spaces or =")]
     EnvironmentName(String),
     #[error("poll interval: {0}")]
@@ -67,21 +74,19 @@ pub fn variable_changes(fields: Fields<'_>) -> Result<VariableChanges, FormError
     Ok(VariableChanges { set, remove })
 }
 
-/// Parses lines of the form `NAME=VALUE`. Empty lines and comments are skipped.
+/// Parses pasted lines as a `.env` file.
 fn parse_variables(text: &str) -> Result<BTreeMap<String, String>, FormError> {
+    let entries = dotenv::parse(text, &BTreeMap::new(), &BTreeMap::new());
     let mut variables = BTreeMap::new();
 
-    for (index, line) in text.lines().map(str::trim_start).enumerate() {
-        if line.is_empty() || line.starts_with('#') {
-            continue;
+    for Entry { line, name, value, remarks } in entries.map_err(FormError::VariableSyntax)? {
+        // A reference cannot see the stored variables, so its value would be wrong.
+        let is_unclear =
+            |remark: &Remark| matches!(remark, Remark::AmbiguousComment | Remark::UnsetVariable(_));
+        if let Some(remark) = remarks.into_iter().find(is_unclear) {
+            return Err(FormError::UnclearVariable { line, remark });
         }
-
-        match line.split_once('=') {
-            Some((name, value)) if !name.is_empty() && !name.contains(char::is_whitespace) => {
-                variables.insert(name.to_owned(), value.to_owned());
-            }
-            _ => return Err(FormError::Variable { line: index + 1 }),
-        }
+        variables.insert(name, value.ok_or(FormError::Variable { line })?);
     }
 
     Ok(variables)

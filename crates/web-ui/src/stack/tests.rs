@@ -120,6 +120,18 @@ fn parses_draft_and_rejects_ambiguous_input() {
 }
 
 #[test]
+fn pasted_variables_have_the_syntax_of_dotenv() {
+    let parse = |text| form::variable_changes(form::Fields(&fields(&[("variables", text)])));
+    let changes = parse("export A=\"a b\" # c\r\nB=#x7k  \r\nC='$A'\r\nD=${A}\r\n").unwrap();
+    assert_eq!(Vec::from_iter(changes.set.values()), ["a b", "#x7k", "$A", "a b"]);
+
+    for unclear in ["A=1\nB= #x7k", "A=1\nB=${STORED}", "A=1\nB='x7k"] {
+        let error = parse(unclear).unwrap_err().to_string();
+        assert!(error.starts_with("variables, line 2: ") && !error.contains("x7k"), "{error}");
+    }
+}
+
+#[test]
 fn empty_field_keeps_stored_variable() {
     let rows = [("variable", "A"), ("value", ""), ("variable", "B"), ("value", "2")];
     let submitted = fields(&[&rows[..], &[("remove_variable", "C")]].concat());

@@ -54,7 +54,7 @@ fn fields(name: &str, stack: &GetStackResponse) -> Html {
             label {
                 "New variables"
                 textarea name="variables" rows="3" spellcheck="false" placeholder="NAME=VALUE" {}
-                small { "One per line." }
+                small { "One per line, as in a .env file." }
             }
         }
         p.hint {

@@ -13,6 +13,7 @@ const RESTRICTED: &[(&str, &[&str])] = &[
     ("netlink-*", &["swarm-overlay-net"]),
     ("boringtun", &["swarm-wireguard"]),
     ("granit*", &["swarm-compose", "swarm-engine", "swarm-sops"]),
+    ("encoding_rs", &["swarm-text"]),
     ("age", &["swarm-sops"]),
     ("sigstore*", &["swarm-signature"]),
     ("reqwest", &["swarm-http-client"]),

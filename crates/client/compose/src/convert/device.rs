@@ -53,12 +53,12 @@ fn parse_device(item: &View<'_>) -> Result<Device, Diagnostic> {
     let permissions = item.parse_optional("permissions", View::str)?.unwrap_or("rwm");
 
     // The long syntax of a CDI device repeats its name as the target.
-    let device = if host_access::is_cdi_name(source) {
-        source.to_owned()
-    } else {
-        format!("{source}:{target}:{permissions}")
-    };
-    host_access::parse_device(&device).map_err(|error| item.error(error))
+    if host_access::is_cdi_name(source) {
+        return Ok(Device { source: source.to_owned(), ..Device::default() });
+    }
+
+    // Unlike in the short syntax, the paths can have colons. The managers validate them.
+    Ok(Device { source: source.into(), target: target.into(), access: permissions.into() })
 }
 
 /// Adds an item of `gpus` or of the device reservations.

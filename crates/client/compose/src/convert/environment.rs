@@ -2,26 +2,21 @@
 //! values from env files.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
 
 use swarm_api::SecretReference;
 use swarm_template as template;
 
 use super::Converter;
+use super::variable_file::{Format, VariableFile};
 use crate::diagnostic::Diagnostic;
-use crate::dotenv::{self, Dotenv};
-use crate::env_file::{self, EnvFile};
+use crate::files::Variables;
 use crate::view::View;
 
-/// The syntax of an env file or label file.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Format {
-    /// `format: raw`: the verbatim syntax of Docker Swarm, without warnings.
-    Raw,
-    /// The syntax of Docker Swarm if the file is valid in it, and otherwise that of Compose.
-    /// `hint` is appended to the warnings about suspicious lines.
-    Detected { hint: &'static str },
-}
+const ENV_FILE_REMEDY: &str = "set \"format: compose\" for this file to read it like .env, or \
+                               \"format: raw\" to keep the values as they are written";
+/// The items of `label_file` have no `format`.
+const LABEL_FILE_REMEDY: &str = "start the line with \"export\" to read the file like .env, or \
+                                 move the label to labels";
 
 impl<'a> Converter<'a> {
     /// Returns sorted `KEY=value` entries. A variable without a value is returned as `KEY`. Adds
@@ -31,7 +26,9 @@ impl<'a> Converter<'a> {
         service: &View<'a>,
         secrets: &mut Vec<SecretReference>,
     ) -> Vec<String> {
-        let (mut variables, mut encrypted) = self.env_files(service);
+        let (from_files, mut encrypted) = self.env_files(service);
+        let mut variables: BTreeMap<String, Option<String>> =
+            from_files.into_iter().map(|(name, value)| (name, Some(value))).collect();
 
         // A variable that a secret sets with `x-env` overrides the env files.
         let targets = secrets.iter().filter_map(|secret| secret.env.as_ref());
@@ -72,11 +69,8 @@ impl<'a> Converter<'a> {
 
     /// Returns the variables of the plain and of the encrypted env files. The last file that
     /// defines a name takes precedence.
-    fn env_files(
-        &mut self,
-        service: &View<'a>,
-    ) -> (BTreeMap<String, Option<String>>, BTreeMap<String, SecretReference>) {
-        let mut variables = BTreeMap::<String, _>::new();
+    fn env_files(&mut self, service: &View<'a>) -> (Variables, BTreeMap<String, SecretReference>) {
+        let mut variables = Variables::new();
         let mut encrypted = BTreeMap::<String, _>::new();
 
         for (index, item) in self.report.list_items(service, "env_file").iter().enumerate() {
@@ -87,10 +81,10 @@ impl<'a> Converter<'a> {
                 }
                 // The file is not encrypted.
                 Ok(None) => {
-                    let file = self.load_env_file(item);
+                    let file = self.load_env_file(service, item, &variables);
                     for (name, value) in self.report.ok_or_record(file).unwrap_or_default() {
                         encrypted.remove(&name);
-                        variables.insert(name, Some(value));
+                        variables.insert(name, value);
                     }
                 }
                 Err(error) => self.report.errors.push(error),
@@ -99,16 +93,23 @@ impl<'a> Converter<'a> {
         (variables, encrypted)
     }
 
-    fn load_env_file(&mut self, item: &View<'a>) -> Result<Vec<(String, String)>, Diagnostic> {
+    fn load_env_file(
+        &mut self,
+        service: &View<'a>,
+        item: &View<'a>,
+        earlier: &Variables,
+    ) -> Result<Vec<(String, String)>, Diagnostic> {
         item.entries()?;
         let path = item.required("path")?;
         let required = item.parse_optional("required", View::boolean)?.unwrap_or(true);
         let format = match item.get("format") {
-            Some(format) => format.choice(&[("raw", Format::Raw)])?,
-            None => Format::Detected { hint: " (set format: raw if this is intended)" },
+            Some(format) => format.choice(&[("raw", Format::Raw), ("compose", Format::Compose)])?,
+            None => Format::Undeclared { remedy: ENV_FILE_REMEDY },
         };
 
-        let variables = self.read_variables(&path, required, format)?;
+        let fixed = &self.fixed_variables(service);
+        let variables =
+            self.read_variables(&VariableFile { path: &path, required, format, fixed, earlier })?;
 
         for (name, value) in &variables {
             template::check_value(value).map_err(|error| {
@@ -118,68 +119,33 @@ impl<'a> Converter<'a> {
         Ok(variables)
     }
 
-    /// Reads the variables from the file that `view` names.
-    fn read_variables(
-        &mut self,
-        view: &View<'a>,
-        required: bool,
-        format: Format,
-    ) -> Result<Vec<(String, String)>, Diagnostic> {
-        let path = self.context.resolve_path(view.str()?);
-        let display_path = path.display();
-
-        let text = match self.context.read_text(&path) {
-            Ok(text) => text,
-            Err(error) if !required && error.kind() == io::ErrorKind::NotFound => {
-                return Ok(Vec::new());
-            }
-            Err(error) => return Err(view.error(format!("failed to read {display_path}: {error}"))),
-        };
-
-        let lookup = |name: &str| self.context.env.get(name).cloned();
-        let mut parsed = env_file::parse(&text, lookup);
-        // Docker Swarm rejects `export A=b` and `A = b`, so such a file is written in the syntax of
-        // Compose. If it is invalid there too, the first error is reported.
-        if parsed.is_err()
-            && format != Format::Raw
-            && let Ok(file) = dotenv::parse(&text, &self.context.env)
-        {
-            parsed = Ok(from_dotenv(file, lookup));
-        }
-        let EnvFile { variables, warnings } =
-            parsed.map_err(|error| view.error(format!("{display_path}: {error}")))?;
-
-        if let Format::Detected { hint } = format {
-            for warning in warnings {
-                let message = format!("{display_path}: {warning}{hint}");
-                self.report.warn(&view.node.position, &view.path, message);
+    /// Returns the variables that outrank the lines of the env files of `service` in references. As
+    /// in Compose, these are the project's, and then those of the service's `environment`.
+    fn fixed_variables(&mut self, service: &View<'a>) -> Variables {
+        let mut variables = self.context.env.clone();
+        for (entry, _) in self.report.map_entries(service, "environment") {
+            if let Some(value) = entry.node.scalar() {
+                variables.entry(entry.key.clone()).or_insert_with(|| value.to_owned());
             }
         }
-        Ok(variables)
+        variables
     }
 
     /// Returns the container labels. `labels` overrides `label_file`.
     pub fn container_labels(&mut self, service: &View<'a>) -> BTreeMap<String, String> {
+        let context = self.context;
         let mut labels = BTreeMap::new();
         for item in self.report.list_items(service, "label_file") {
-            let entries = self.read_variables(&item, true, Format::Detected { hint: "" });
-            let entries = self.report.ok_or_record(entries).unwrap_or_default();
-            labels.extend(entries);
+            let entries = self.read_variables(&VariableFile {
+                path: &item,
+                required: true,
+                format: Format::Undeclared { remedy: LABEL_FILE_REMEDY },
+                fixed: &context.env,
+                earlier: &labels,
+            });
+            labels.extend(self.report.ok_or_record(entries).unwrap_or_default());
         }
         labels.extend(self.report.field_or_default(service, "labels", View::string_map));
         labels
     }
-}
-
-/// Converts a parsed `.env` file. A name without a value is resolved with `lookup`.
-fn from_dotenv(file: Dotenv, lookup: impl Fn(&str) -> Option<String>) -> EnvFile {
-    let mut variables = Vec::new();
-    for (name, value) in file.entries {
-        if let Some(value) = value.or_else(|| lookup(&name)) {
-            variables.push((name, value));
-        }
-    }
-
-    let warnings = file.warnings.into_iter().map(|(line, text)| format!("line {line}: {text}"));
-    EnvFile { variables, warnings: warnings.collect() }
 }

@@ -14,6 +14,14 @@ impl<'a> Converter<'a> {
 
         let report = &mut *self.report;
         let test = report.parse_field(&view, "test", parse_test);
+        if let Some([kind, _, _, ..]) = test.as_deref()
+            && kind == "CMD-SHELL"
+            && let Some(view) = view.get("test")
+        {
+            let message = "the items after CMD-SHELL are joined with spaces, whereas Docker runs \
+                           only the first: write one string, or use CMD";
+            report.warn(&view.node.position, &view.path, message);
+        }
         let disable = report.field_or_default(&view, "disable", View::boolean);
         let mut health = HealthConfig {
             test: test.unwrap_or_default(),
@@ -39,7 +47,7 @@ impl<'a> Converter<'a> {
 fn parse_test(view: &View<'_>) -> Result<Vec<String>, Diagnostic> {
     let args = view.strings()?;
     match args.iter().map(String::as_str).collect::<Vec<_>>().as_slice() {
-        [] | ["NONE"] | ["CMD", _, ..] | ["CMD-SHELL", _] => Ok(args),
+        [] | ["NONE"] | ["CMD" | "CMD-SHELL", _, ..] => Ok(args),
         _ => Err(view.error(
             "expected a shell command string or one of [NONE], [CMD, executable, args…], \
              [CMD-SHELL, command]",

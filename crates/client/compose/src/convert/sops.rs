@@ -27,7 +27,8 @@ impl<'a> Converter<'a> {
         let explicit = self.report.parse_field(view, "x-sops", View::boolean);
         let extract = self.report.parse_field(view, "x-sops-extract", View::string);
         let file = view.get("file").and_then(|file| file.str().ok());
-        let is_detected = file.is_some() && sops::is_encrypted(data);
+        let is_detected =
+            file.is_some() && sops::is_encrypted(swarm_text::decode_lossy(data).as_bytes());
 
         if !explicit.unwrap_or(is_detected) {
             if let Some(key) = view.get("x-sops-extract") {

@@ -144,7 +144,10 @@ pub const SERVICE_KEYS: &[Key] = &[
     supported("services.*.env_file"),
     supported("services.*.env_file.[].path"),
     supported("services.*.env_file.[].required"),
-    supported_with_note("services.*.env_file.[].format", "raw only"),
+    supported_with_note(
+        "services.*.env_file.[].format",
+        "raw for the syntax of Docker Swarm, or compose for that of .env",
+    ),
     supported("services.*.environment"),
     silently_ignored("services.*.expose", "all ports are reachable within a network"),
     supported("services.*.extends"),

@@ -36,7 +36,7 @@ type Splice = (Range<usize>, String);
 /// Returns `text` with `value` at `path`, or without `path` if `value` is `None`. Returns `None` if
 /// the path leads through an alias.
 pub fn edit(text: &str, path: &[String], value: Option<&Scalar>) -> Option<String> {
-    let body = text.trim_start_matches('\u{feff}');
+    let body = text.trim_start_matches(swarm_text::BYTE_ORDER_MARK);
     let byte_order_mark = text.strip_suffix(body)?;
 
     let root = parse(body)?;

@@ -273,14 +273,11 @@ fn reports_interpolation_errors_and_warnings_with_position() {
     );
     let message = load_text("services:\n  web: {image: \"i:${NOPE}\"}\n").unwrap_err().to_string();
     assert!(message.ends_with(" (variable NOPE is not set)"), "{message}");
-    let stack = load_text(&compose_file_with("user: $NOPE\nhostname: $TAG-b")).unwrap();
+    let stack = load_text(&compose_file_with("user: $NOPE")).unwrap();
     assert_eq!(
         stack.warnings,
-        [
-            "<stdin>:4:11: services.web.user: variable NOPE is not set: defaulting to an empty \
-             string",
-            "<stdin>:5:15: services.web.hostname: \"$TAG-b\" is parsed as \"${TAG-b}\": use braces",
-        ]
+        ["<stdin>:4:11: services.web.user: variable NOPE is not set: defaulting to an empty \
+             string",]
     );
 }
 

@@ -119,13 +119,13 @@ fn long_syntax_port_overrides_short_syntax_port() {
 #[test]
 fn process_environment_overrides_dotenv() {
     let dir = TestDir::new(&[
-        ("c.yaml", "services: {web: {image: '$A-$B$C', environment: [A, D]}}\n"),
+        ("c.yaml", "services: {web: {image: '${A}-$B$C', environment: [A, D]}}\n"),
         (".env", "A=file\nB=\"${A}x\"\nC=c\n"),
     ]);
     let env = [("A".to_owned(), "own".to_owned())].into();
     let stack = load(&[Source::File(dir.path("c.yaml"))], &env, "s");
     let container = first_service_spec(stack.unwrap()).task.unwrap().container.unwrap();
-    assert_eq!(container.image, "own");
+    assert_eq!(container.image, "own-ownxc");
     assert_eq!(container.env, ["A=own", "D"]);
 }
 
@@ -143,11 +143,11 @@ fn environment_section_overrides_env_files() {
             "services: {web: {image: i, env_file: [a.env, b.env], environment: {C: own}}}\n",
         ),
         ("a.env", "A=1\nB=2\nC=3\n"),
-        ("b.env", "B=x $A y\n"),
+        ("b.env", "B=x y\n"),
     ]);
     let container =
         first_service_spec(dir.load(&["c.yaml"]).unwrap()).task.unwrap().container.unwrap();
-    assert_eq!(container.env, ["A=1", "B=x $A y", "C=own"]);
+    assert_eq!(container.env, ["A=1", "B=x y", "C=own"]);
 }
 
 #[test]

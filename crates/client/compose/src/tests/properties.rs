@@ -65,7 +65,7 @@ proptest! {
         let _ = render(&[Source::Stdin(text.clone())], &BTreeMap::new(), false);
         let _ = interpolate::interpolate(&text, &BTreeMap::new());
         let _ = volume::parse_short(&text);
-        let _ = dotenv::parse(&text, &BTreeMap::new());
+        let _ = dotenv::parse(&text, &BTreeMap::new(), &BTreeMap::new());
     }
 
     #[test]

@@ -88,6 +88,23 @@ fn env_file_that_docker_swarm_rejects_is_parsed_as_in_compose() {
 }
 
 #[test]
+fn long_syntax_of_a_device_allows_colons() {
+    let source = "/dev/serial/by-path/pci-0000:00:14.0-usb-0:2:1.0";
+    let container =
+        container_spec(&format!("devices: [{{source: '{source}', target: /dev/ttyUSB0}}]"));
+    let device = &container.host_access.unwrap().devices[0];
+    assert_eq!([&device.source, &device.target, &device.access], [source, "/dev/ttyUSB0", "rwm"]);
+}
+
+#[test]
+fn shell_health_check_accepts_several_items() {
+    let lines = "healthcheck: {test: [CMD-SHELL, pg_isready, -d, shop]}";
+    assert_eq!(container_spec(lines).healthcheck.unwrap().test.len(), 4);
+    let warnings = load_text(&compose_file_with(lines)).unwrap().warnings;
+    assert!(warnings[0].contains("joined with spaces"), "{warnings:?}");
+}
+
+#[test]
 fn empty_optional_keys_count_as_unset() {
     let keys = "platform restart pull_policy stop_signal stop_grace_period mem_limit cpus \
                 pids_limit shm_size network_mode read_only dns";

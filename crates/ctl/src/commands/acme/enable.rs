@@ -7,7 +7,7 @@ use swarm_api::{AcmeAccount, AcmeChallenge};
 use swarm_rpc::EnableAcmeRequest;
 
 use crate::client::{Client, call};
-use crate::input::{read_secret, read_utf8};
+use crate::input::{read_secret, read_text};
 use crate::output;
 
 #[derive(Args, Debug)]
@@ -51,7 +51,7 @@ impl EnableFlags {
             url => url,
         };
         let ca_pem = match &self.ca_file {
-            Some(file) => read_utf8(file).await?,
+            Some(file) => read_text(file).await?,
             None => String::new(),
         };
 

@@ -5,7 +5,7 @@ use anyhow::Result;
 use clap::Args;
 use swarm_api::{BackupCredentials, BackupTarget};
 
-use crate::input::{read_secret, read_utf8};
+use crate::input::{read_secret, read_text};
 
 // Settings and credentials of a target.
 #[derive(Args, Debug, Default, PartialEq)]
@@ -57,7 +57,7 @@ impl TargetFlags {
             target.region = region;
         }
         if let Some(file) = &self.ca_file {
-            target.ca_pem = read_utf8(file).await?;
+            target.ca_pem = read_text(file).await?;
         }
         target.cluster_snapshots = self.cluster_snapshots.unwrap_or(target.cluster_snapshots);
         target.is_local = self.local.unwrap_or(target.is_local);

@@ -134,8 +134,7 @@ impl CaFlags {
 /// Reads a file and fails if it is empty. The path may be a pipe from process substitution
 /// (`<(command)`).
 async fn read_pem(flag: &str, path: &str) -> Result<String> {
-    let bytes = input::read(path).await.context(flag.to_owned())?;
-    let text = String::from_utf8(bytes).with_context(|| format!("{flag} {path}"))?;
+    let text = input::read_text(path).await.context(flag.to_owned())?;
     if text.trim().is_empty() {
         bail!("{flag} {path}: the file is empty");
     }

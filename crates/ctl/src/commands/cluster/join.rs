@@ -66,12 +66,7 @@ impl JoinFlags {
     /// Joins the cluster and prints the node's role.
     pub async fn run(self, client: &Client) -> Result<()> {
         let token = match (self.token_file, self.token) {
-            (Some(file), _) => {
-                let Ok(text) = String::from_utf8(input::read(&file).await?) else {
-                    bail!("invalid token in {file}: expected UTF-8 text");
-                };
-                text.trim().to_owned()
-            }
+            (Some(file), _) => input::read_text(&file).await?.trim().to_owned(),
             (None, token) => {
                 let token = token.unwrap_or_default();
                 #[cfg(target_os = "linux")]

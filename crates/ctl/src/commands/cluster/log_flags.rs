@@ -7,6 +7,8 @@ use clap::Args;
 use swarm_api::{ClusterSpec, LogDriver, LogExport};
 use swarm_spec::log_driver;
 
+use crate::input;
+
 /// Value of `--log-export` that disables the export.
 const OFF: &str = "off";
 
@@ -38,7 +40,7 @@ fn parse_pair(text: &str) -> Result<(String, String)> {
 }
 
 fn read_certificate(path: &str) -> Result<String> {
-    std::fs::read_to_string(path).with_context(|| format!("failed to read {path}"))
+    input::read_text_file(path).with_context(|| format!("failed to read {path}"))
 }
 
 impl LogFlags {

@@ -73,7 +73,7 @@ fn parse_endpoint(text: &str) -> Result<(Vec<String>, Option<TlsFiles>)> {
 }
 
 fn read_file(path: &str) -> Result<String> {
-    input::read_text(path).with_context(|| format!("failed to read {path}"))
+    input::read_text_file(path).with_context(|| format!("failed to read {path}"))
 }
 
 #[cfg(test)]

@@ -196,13 +196,9 @@ impl BuildFlags {
 
 /// Reads a Dockerfile from stdin.
 async fn read_stdin_dockerfile() -> Result<String> {
-    match String::from_utf8(input::read(STDIN_PATH).await?) {
-        Ok(text) if !text.contains('\0') => Ok(text),
-        _ => bail!(
-            "stdin is not a Dockerfile: to build from an archive, extract it and specify the \
-             directory"
-        ),
-    }
+    swarm_text::decode_with_comments(&input::read(STDIN_PATH).await?).context(
+        "stdin is not a Dockerfile (to build from an archive, extract it and specify the directory)",
+    )
 }
 
 /// Parses `NAME=VALUE` arguments, using `default` to obtain the value of a bare `NAME`.

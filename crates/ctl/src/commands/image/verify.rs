@@ -80,7 +80,7 @@ impl VerifyFlags {
                 .push(KeylessIdentity { issuer: issuer.clone(), subject: subject.clone() });
         }
         if let Some(file) = &self.trusted_root {
-            request.trusted_root = input::read(file).await?;
+            request.trusted_root = input::read_text(file).await?.into_bytes();
         }
         Ok(request)
     }

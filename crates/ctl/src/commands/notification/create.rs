@@ -6,7 +6,7 @@ use swarm_api::{EventType, NotificationFormat, WebhookEndpoint};
 use swarm_rpc::CreateNotificationTargetRequest;
 
 use crate::client::{Client, call};
-use crate::input::{read_secret, read_utf8};
+use crate::input::{read_secret, read_text};
 use crate::output;
 
 #[derive(Args, Debug)]
@@ -39,7 +39,7 @@ impl CreateFlags {
         let url = if self.url == "-" { read_secret(Some("-")).await? } else { self.url };
         let signing_secret = read_secret(self.secret_file.as_deref()).await?;
         let ca_pem = match &self.ca_file {
-            Some(file) => read_utf8(file).await?,
+            Some(file) => read_text(file).await?,
             None => String::new(),
         };
 

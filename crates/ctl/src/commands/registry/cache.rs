@@ -93,7 +93,7 @@ impl CreateFlags {
             None => String::new(),
         };
         let upstream_ca_pem = match &self.ca_file {
-            Some(path) => std::fs::read_to_string(path)
+            Some(path) => crate::input::read_text_file(path)
                 .with_context(|| format!("failed to read {}", path.display()))?,
             None => String::new(),
         };

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, ensure};
 use clap::Args;
 use swarm_api::{FollowSpec, time};
 use swarm_rpc::FollowStackRequest;
@@ -17,7 +17,7 @@ pub struct FollowFlags {
     /// Branch, tag or commit ID (default: the repository's default branch)
     #[arg(long = "ref", value_name = "REF")]
     git_ref: Option<String>,
-    /// Compose file in the repository (repeatable; default: compose.yaml and its override file)
+    /// Compose file in the repository (repeatable; default: compose.yaml)
     #[arg(long, value_name = "PATH")]
     path: Vec<String>,
     /// Time between polls (default: 5m)
@@ -99,8 +99,7 @@ impl FollowFlags {
 
 async fn read_text(file: Option<String>) -> Result<String> {
     let Some(file) = file else { return Ok(String::new()) };
-    match String::from_utf8(input::read(&file).await?) {
-        Ok(text) if !text.is_empty() => Ok(text),
-        _ => bail!("{file} is empty or not a text file"),
-    }
+    let text = input::read_text(&file).await?;
+    ensure!(!text.is_empty(), "{file} is empty");
+    Ok(text)
 }

@@ -12,8 +12,7 @@ use crate::input;
 // Selects Compose files, variables and profiles.
 #[derive(Args, Debug)]
 pub struct ProjectFlags {
-    /// Compose file ("-" for STDIN; later files are merged over earlier ones; default: compose.yaml
-    /// and compose.override.yaml)
+    /// Compose file ("-" for STDIN; later files are merged over earlier ones; default: compose.yaml)
     #[arg(short, long, value_name = "FILE|-")]
     compose_file: Vec<String>,
     /// Read variables from this file instead of .env (later files take precedence)
@@ -66,8 +65,7 @@ async fn read_sources(files: &[String]) -> Result<Vec<Source>> {
     for file in files {
         sources.push(match file.as_str() {
             path if path == "-" || input::is_stream(path) => {
-                let text = input::read(path).await?;
-                Source::Stdin(String::from_utf8(text).context("stdin is not valid UTF-8")?)
+                Source::Stdin(swarm_text::decode_lossy(&input::read(path).await?).into_owned())
             }
             path => Source::File(PathBuf::from(path)),
         });

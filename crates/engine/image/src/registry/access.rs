@@ -271,8 +271,10 @@ impl RegistryAccess {
 }
 
 fn read_file(path: &Path) -> Result<Vec<u8>> {
-    std::fs::read(path).context(|| format!("read {}", path.display()))
+    let data = std::fs::read(path).context(|| format!("read {}", path.display()))?;
+    Ok(swarm_text::decode_lossy(&data).into_owned().into_bytes())
 }
+
 /// Lists a directory. Returns an empty list if the directory does not exist.
 fn list_files(dir: &Path) -> Result<Vec<PathBuf>> {
     let context = || format!("read registry certificates in {}", dir.display());

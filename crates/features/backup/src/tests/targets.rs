@@ -13,6 +13,8 @@ use crate::{AccessError, RepositoryClient, RepositoryError, StorageKind, problem
 
 const USED_URL: &str = "s3:host/used";
 const UNVERSIONED_URL: &str = "s3:host/unversioned";
+/// Like [`USED_URL`], but 0.1.0 has read the password from a file with a byte order mark.
+const MARKED_URL: &str = "s3:host/marked";
 const UNREACHABLE_URL: &str = "s3:host/unreachable";
 
 /// Read-only storage in which [`USED_URL`] has an unfinished repository and one with a backup, for
@@ -27,7 +29,7 @@ impl RepositoryClient for Storage {
         Box::pin(async move {
             match repository.url.as_str() {
                 UNREACHABLE_URL => Err("connection refused".into()),
-                USED_URL => Ok(vec!["begun".into(), "data".into()]),
+                USED_URL | MARKED_URL => Ok(vec!["begun".into(), "data".into()]),
                 _ => Ok(Vec::new()),
             }
         })
@@ -53,11 +55,13 @@ impl RepositoryClient for Storage {
         repository: &'a BackupRepository,
     ) -> BoxFuture<'a, Result<Vec<Backup>, RepositoryError>> {
         Box::pin(async move {
-            if repository.url != USED_URL || repository.path != "volumes/data" {
-                return Ok(Vec::new());
-            }
+            let password = match (repository.url.as_str(), repository.path.as_str()) {
+                (USED_URL, "volumes/data") => "password",
+                (MARKED_URL, "volumes/data") => "\u{feff}password",
+                _ => return Ok(Vec::new()),
+            };
 
-            let password = swarm_ca::repository_password("password", &repository.path);
+            let password = swarm_ca::repository_password(password, &repository.path);
             if repository.credentials.as_ref().unwrap().password != password {
                 return Err(JobError::new(ErrorKind::WrongPassword, "wrong password").into());
             }
@@ -125,6 +129,23 @@ async fn target_with_backups_accepts_only_their_password() {
 
     let update = SetBackupTargetRequest { update: true, ..request_at(USED_URL, "changed") };
     assert!(message(set(&context, update).await).contains("does not open"));
+}
+
+#[tokio::test]
+async fn target_whose_password_has_a_byte_order_mark_opens_without_it() {
+    let context = cluster().await;
+    let stored_password = || {
+        let view = context.store.view();
+        swarm_identity::backup_target::stored_credentials(&view, "new").unwrap().password.clone()
+    };
+
+    let request = request_at(MARKED_URL, "password");
+    set(&context, request.clone()).await.unwrap();
+    assert_eq!(stored_password(), "\u{feff}password");
+
+    let update = SetBackupTargetRequest { update: true, skip_check: true, ..request };
+    set(&context, update).await.unwrap();
+    assert_eq!(stored_password(), "\u{feff}password");
 }
 
 #[tokio::test]

@@ -123,8 +123,9 @@ impl<'a> SecretPair<'a> {
 
     /// Parses the certificate and verifies that the key belongs to it.
     pub fn load(&self) -> Result<IssuedCertificate, SecretError> {
-        let parsed = parse_certificate(data_of(self.chain), data_of(self.key))
-            .map_err(|source| SecretError::Invalid { secret: self.name.to_owned(), source })?;
+        let parsed =
+            parse_certificate(text_of(self.chain).as_bytes(), text_of(self.key).as_bytes())
+                .map_err(|source| SecretError::Invalid { secret: self.name.to_owned(), source })?;
 
         Ok(IssuedCertificate {
             issuer: CertificateIssuer::Secret.into(),
@@ -164,6 +165,6 @@ fn find_secret<'a>(view: &'a View, name: &str) -> Result<&'a Secret, SecretError
     view.by_name(name).ok_or_else(|| SecretError::NotFound(name.to_owned()))
 }
 
-fn data_of(secret: &Secret) -> &[u8] {
-    secret.spec.as_ref().map_or(&[], |spec| &spec.data)
+fn text_of(secret: &Secret) -> std::borrow::Cow<'_, str> {
+    swarm_text::decode_lossy(secret.spec.as_ref().map_or(&[], |spec| &spec.data))
 }

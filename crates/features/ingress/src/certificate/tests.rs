@@ -88,7 +88,8 @@ impl World {
     async fn set_secret(&self, host: &str, issued_at: SystemTime) -> Result<String, ApiError> {
         let authority = HttpAuthority::generate("other", issued_at).unwrap();
         let issued = authority.issue(host, issued_at).unwrap();
-        let data = format!("{}{}", issued.chain_pem, issued.key_pem).into_bytes();
+        // The mark is what a Windows editor adds.
+        let data = format!("\u{feff}{}{}", issued.chain_pem, issued.key_pem).into_bytes();
         let spec = Some(SecretSpec { annotations: named("tls"), data, ..Default::default() });
         let secret = Secret { id: id::random_id(), spec, ..Secret::default() };
         let replace = self.write(|tx| {

@@ -83,10 +83,12 @@ fn check_secret(
 }
 
 fn check_users(secret: &Secret) -> Result<(), ApiError> {
-    let text = String::from_utf8_lossy(secret.spec.as_ref().map_or(&[][..], |spec| &spec.data));
-    htpasswd::parse(text.lines()).map(drop).map_err(|error| {
+    let invalid = |error: &dyn std::fmt::Display| {
         ApiError::Invalid(format!("secret {} is not in htpasswd format: {error}", secret.name()))
-    })
+    };
+    let data = secret.spec.as_ref().map_or(&[][..], |spec| &spec.data);
+    let text = swarm_text::decode_with_comments(data).map_err(|error| invalid(&error))?;
+    htpasswd::parse(text.lines()).map(drop).map_err(|error| invalid(&error))
 }
 
 /// Rejects new data for a secret of a route if `client` may not change the route's service, or if

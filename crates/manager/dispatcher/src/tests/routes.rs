@@ -179,7 +179,7 @@ fn users_follow_their_secret() {
     };
     assert!(users(&mut cache).is_empty());
     cache.take_changes();
-    let data = b"# comment\nalice:hash\n".to_vec();
+    let data = b"\xef\xbb\xbfalice:hash\r\n# comment\r\n".to_vec();
     let spec = Some(SecretSpec { annotations: annotations("users"), data, ..Default::default() });
     world.create(Secret { id: "secret".into(), spec, ..Secret::default() });
     assert_eq!(users(&mut cache), ["alice:hash"]);

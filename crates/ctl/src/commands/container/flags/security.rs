@@ -122,7 +122,7 @@ fn parse_security_opt(option: &str) -> Result<String> {
     match option.split_once('=') {
         Some(("seccomp", file)) if !matches!(file, "unconfined" | "builtin" | "default") => {
             let profile =
-                input::read_text(file).with_context(|| format!("failed to read {file}"))?;
+                input::read_text_file(file).with_context(|| format!("failed to read {file}"))?;
             Ok(format!("seccomp={profile}"))
         }
         _ => Ok(option.to_owned()),

@@ -133,7 +133,7 @@ impl ContainerFlags {
     fn apply_privileges(&self, container: &mut ContainerSpec) -> Result<()> {
         let mut privileges = container.privileges.take().unwrap_or_default();
         for option in &self.security_opt {
-            privileges.apply_option(option, input::read_text)?;
+            privileges.apply_option(option, |path| input::read_text_file(path))?;
         }
         container.privileges = (privileges != Privileges::default()).then_some(privileges);
         Ok(())

@@ -62,7 +62,7 @@ impl RouteFlags {
         let page = match &self.maintenance_page {
             Some(_) if !is_on => bail!("--maintenance-page conflicts with --maintenance=false"),
             Some(path) => Some(
-                std::fs::read_to_string(path)
+                crate::input::read_text_file(path)
                     .with_context(|| format!("--maintenance-page {}", path.display()))?,
             ),
             None => None,

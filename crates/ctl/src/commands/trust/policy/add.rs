@@ -59,7 +59,7 @@ impl AddFlags {
         }
 
         let trusted_root = match &self.trusted_root {
-            Some(file) => Some(input::read(file).await?),
+            Some(file) => Some(input::read_text(file).await?.into_bytes()),
             None => None,
         };
         let issuer = self.issuer.unwrap_or_default();

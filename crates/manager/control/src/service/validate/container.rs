@@ -52,8 +52,13 @@ fn check_devices(container: &ContainerSpec) -> Result<(), ApiError> {
     let devices = container.host_access.iter().flat_map(|access| &access.devices);
     for device in devices {
         // The parser of the `--device` syntax is the only validator, so the device is formatted and
-        // parsed.
-        host_access::parse_device(&host_access::format_device(device)).map_err(invalid)?;
+        // parsed. That syntax cannot express a colon in a path, as `/dev/serial/by-path` has them.
+        let mut device = device.clone();
+        if !host_access::is_cdi_device(&device) {
+            device.source = device.source.replace(':', "%3A");
+            device.target = device.target.replace(':', "%3A");
+        }
+        host_access::parse_device(&host_access::format_device(&device)).map_err(invalid)?;
     }
     Ok(())
 }

@@ -42,6 +42,18 @@ fn applies_defaults_idempotently() {
 }
 
 #[test]
+fn device_paths_can_have_colons() {
+    let with_device = |source: &str| {
+        let device = Device { source: source.into(), target: "/dev/a".into(), access: "r".into() };
+        let mut spec = spec();
+        container(&mut spec).host_access.get_or_insert_default().devices.push(device);
+        service(spec)
+    };
+    with_device("/dev/serial/by-path/pci-0000:00:14.0-usb-0:2:1.0").unwrap();
+    assert!(with_device("/etc/a:b").unwrap_err().to_string().contains("invalid device"));
+}
+
+#[test]
 fn job_defaults_to_restart_on_failure() {
     let mut job = spec();
     job.mode = Some(service_spec::Mode::ReplicatedJob(ReplicatedJobMode {

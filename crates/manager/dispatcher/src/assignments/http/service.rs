@@ -90,7 +90,7 @@ fn add_secret_users(view: &View, auth: &mut HttpBasicAuth) {
     let secret = view.by_name::<Secret>(&auth.secret);
     let Some(spec) = secret.and_then(|secret| secret.spec.as_ref()) else { return };
 
-    let text = String::from_utf8_lossy(&spec.data);
+    let text = swarm_text::decode_lossy(&spec.data);
     let lines = text.lines().map(str::trim).filter(|l| !l.is_empty() && !l.starts_with('#'));
     auth.users.extend(lines.map(str::to_owned));
 }
