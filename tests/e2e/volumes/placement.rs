@@ -81,17 +81,20 @@ fn redeployed_stack_finds_its_data(cluster: &Cluster) {
 fn recreated_service_waits_for_its_stopping_task(cluster: &Cluster) {
     let script = "trap 'sleep 3; echo stop >> /data/log; exit' TERM; echo start >> /data/log; \
                   sleep 1000 & wait";
-    let create = |expected_lines: usize| {
-        let args = ["service", "create", "-d", "--name", "slow", "--mount", "src=slow,dst=/data"];
+    let create = |name: &str, expected_lines: usize| {
+        let args = ["service", "create", "-d", "--name", name, "--mount", "src=slow,dst=/data"];
         cluster.ctl("m1", &[&args[..], &["busybox", "sh", "-c", script]].concat()).ok();
         support::eventually("the task has written to its volume", || {
-            let log = cluster.ctl("m1", &["exec", "slow", "cat", "/data/log"]).stdout;
+            let log = cluster.ctl("m1", &["exec", name, "cat", "/data/log"]).stdout;
             if log.lines().count() == expected_lines { Ok(log) } else { Err(log) }
         })
     };
-    create(1);
+    create("slow", 1);
     cluster.ctl("m1", &["service", "rm", "slow"]).ok();
-    assert_eq!(create(3).lines().collect::<Vec<_>>(), ["start", "stop", "start"]);
+    create("slow", 3);
+    cluster.ctl("m1", &["service", "rm", "slow"]).ok();
+    let log = create("renamed", 5);
+    assert_eq!(log.lines().collect::<Vec<_>>(), ["start", "stop", "start", "stop", "start"]);
 }
 
 fn existing_volume_is_adopted(cluster: &Cluster) {

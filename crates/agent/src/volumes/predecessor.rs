@@ -1,8 +1,8 @@
-//! Delays a task until the stopping tasks of its service have released its volumes. Normally the
-//! managers start a task only after its predecessor has stopped, but not after a node was down, or
-//! after a service was removed and created again.
+//! Delays a task until its predecessors have released its volumes. Normally the managers start a
+//! task only after its predecessor has stopped, but not after a node was down, or after a service
+//! was removed and created again, possibly under another name.
 
-use swarm_api::Task;
+use swarm_api::{Task, TaskState};
 use swarm_engine::{ContainerState, WaitCondition};
 
 use super::context::Context;
@@ -24,13 +24,13 @@ pub async fn wait(context: &Context, task: &Task, mut on_wait: impl FnMut(String
     }
 }
 
-/// Returns the running containers of the task's service that mount the volume and should no longer
-/// run. Services are compared by name, because a service that is created again has a new ID. Returns
-/// none if the replicas share the volume.
+/// Returns the running containers that mount the volume and should no longer run, if they belong to
+/// the task's service or are being removed. Returns none if the replicas share the volume.
 fn stopping_users(context: &Context, task: &Task, volume: &str) -> Vec<ContainerState> {
     let prefix = format!("{}.", task.service_name());
     let mut stopping = stopping_containers(context, volume);
-    stopping.retain(|container| container.name.starts_with(&prefix));
+    stopping
+        .retain(|container| container.name.starts_with(&prefix) || is_removed(context, container));
 
     let running = context.engine.running_containers_using(volume);
     let running: Vec<&str> = running.iter().map(|container| container.name.as_str()).collect();
@@ -39,6 +39,14 @@ fn stopping_users(context: &Context, task: &Task, volume: &str) -> Vec<Container
         return Vec::new();
     }
     stopping
+}
+
+/// Returns whether the task of a container is being removed, as it is with its service. The update
+/// of another service that shares the volume must not delay a start.
+fn is_removed(context: &Context, container: &ContainerState) -> bool {
+    let Some(assignments) = context.live_assignments() else { return false };
+    let task = task_id_of(container).and_then(|id| assignments.tasks.get(id));
+    task.is_none_or(|task| task.desired_state() == TaskState::Remove)
 }
 
 /// Returns whether another replica of the service uses the volume and keeps running. The replicas

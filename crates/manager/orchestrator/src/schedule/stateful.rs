@@ -18,7 +18,7 @@ use super::{PendingTasks, apply_decision, predecessor, task_group};
 use crate::allocate::IpPools;
 use crate::pass::Pass;
 use crate::pass::wake::WakeupTime;
-use crate::slot::bound_copy::{bound_generation, is_live, next_generation};
+use crate::slot::bound_copy::{bound_generation, is_live, mounted_names, next_generation, next_node};
 use crate::slot::siblings;
 use crate::volume::automatic_move::VolumeGroup;
 use crate::volume::binding::{bind, ensure_volume, managed_claims};
@@ -355,11 +355,20 @@ fn bind_on_own_node(pass: &mut Pass<'_>, task: &Task) {
 /// started, so both would write to `data` in the meantime.
 fn stop_writers_of_other_slots(pass: &mut Pass<'_>, task: &Task, volume: &Volume) {
     let users = pass.tasks_of_volume(volume.id()).filter(|t| t.service_id == task.service_id);
-    let (own, others): (Vec<&Task>, Vec<&Task>) = users.partition(|t| t.slot == task.slot);
+    let (own, mut others): (Vec<&Task>, Vec<&Task>) = users.partition(|t| t.slot == task.slot);
 
     // A replacement adds no writer.
     if !own.is_empty() {
         return;
+    }
+
+    // A task with the label `per-node` is not bound, but writes to the same files on that node.
+    if let Some(service) = pass.service(task.service_id()) {
+        others.extend(pass.tasks_of_service(service.id()).filter(|other| {
+            other.slot != task.slot
+                && other.node_id() == next_node(volume)
+                && mounted_names(service, other).any(|name| name == volume.name())
+        }));
     }
 
     let outdated = others.iter().filter(|t| is_live(t) && t.spec_version != task.spec_version);

@@ -41,7 +41,8 @@ enum Request {
     MountAndScale(usize, usize, u64),
     /// Changes the mount together with an image that fails, which causes an automatic rollback.
     BrokenUpdate(usize, usize),
-    Pin(usize, Option<usize>),
+    /// Pins `db` to a node, or to none.
+    Pin(Option<usize>),
     Rollback(usize),
     Drain(usize),
 }
@@ -75,7 +76,7 @@ fn event() -> impl Strategy<Value = Event> {
         2 => (service(), mount()).prop_map(|(service, mount)| Request::Mount(service, mount)),
         3 => (service(), mount(), 1u64..4).prop_map(|(s, m, n)| Request::MountAndScale(s, m, n)),
         1 => (service(), mount()).prop_map(|(s, mount)| Request::BrokenUpdate(s, mount)),
-        2 => (service(), prop::option::of(node())).prop_map(|(s, node)| Request::Pin(s, node)),
+        2 => prop::option::of(node()).prop_map(Request::Pin),
         2 => service().prop_map(Request::Rollback),
         2 => node().prop_map(Request::Drain),
     ];
@@ -197,7 +198,7 @@ impl Model {
                     task_template(spec).container.as_mut().unwrap().image = "app:bad".into();
                 });
             }
-            Request::Pin(service, node) => world.update_service(SERVICES[service], |spec| {
+            Request::Pin(node) => world.update_service(SERVICES[0], |spec| {
                 let pinned = node.map(|node| format!("node.id=={}", NODES[node]));
                 constrain(spec, pinned.as_deref().unwrap_or("node.id!=none"));
             }),
@@ -314,8 +315,8 @@ impl Model {
         let mount = &task.container().unwrap().mounts[0];
         let has_own_volume = Sharing::of(mount) == Some(Sharing::PerNode)
             || (task.volumes.is_empty() && self.has_accepted(&[Danger::Diverging], name));
-        let may_differ = has_own_volume
-            || self.has_accepted(&[Danger::OtherCopy, Danger::Empty, Danger::LeftBehind], name);
+        let losses = [Danger::OtherCopy, Danger::Empty, Danger::LeftBehind, Danger::Unmounted];
+        let may_differ = has_own_volume || self.has_accepted(&losses, name);
 
         let writes = self.disks.entry(location.clone()).or_default();
         if !may_differ && self.latest.get(&key).is_some_and(|write| !writes.contains(write)) {

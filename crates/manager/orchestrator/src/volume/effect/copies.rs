@@ -21,7 +21,7 @@ pub(super) fn find<'a>(
     old: Option<&Service>,
     service: &Service,
 ) -> Vec<Effect> {
-    let Some(spec) = service.task_spec().filter(|_| may_run(service)) else { return Vec::new() };
+    let Some(spec) = service.task_spec() else { return Vec::new() };
     if claim::named_mounts(spec).next().is_none() {
         return Vec::new();
     }
@@ -37,7 +37,8 @@ pub(super) fn find<'a>(
             let search = Search { change, service, spec, slot, name: &claim.name };
             let kind = match change.after.by_name::<Volume>(&claim.name) {
                 Some(volume) => old.and_then(|old| search.bypassed_data(old, volume)),
-                None => search.first_copy(users),
+                None if may_run(service) => search.first_copy(users),
+                None => None,
             };
             effects.extend(kind.map(|kind| Effect::new(service, Data::Volume(claim.name), kind)));
         }
@@ -66,9 +67,7 @@ impl<'a> Search<'_, 'a> {
         }
 
         let mut nodes = nodes_in_use(before, old, self.name);
-        if nodes.is_empty() {
-            nodes = self.reported_nodes().map(Node::id).collect();
-        }
+        nodes.extend(self.reported_nodes().map(Node::id));
         nodes.insert(volume.node_id()?);
         self.ambiguity(&nodes)
     }

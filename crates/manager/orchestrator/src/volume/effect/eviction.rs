@@ -8,7 +8,7 @@ use swarm_spec::volume::claim;
 use super::{Change, Data, Effect, EffectKind, may_run};
 use crate::slot::bound_copy::is_live;
 use crate::volume::binding::managed_claims;
-use crate::volume::locate::{can_manage, used_unmanaged};
+use crate::volume::locate::{can_manage, nodes_in_use, unmanaged_copies, used_unmanaged};
 
 pub(super) fn find(change: &Change<'_>) -> Vec<Effect> {
     let mut effects = Vec::new();
@@ -19,6 +19,41 @@ pub(super) fn find(change: &Change<'_>) -> Vec<Effect> {
             if !effects.contains(&effect) {
                 effects.push(effect);
             }
+        }
+    }
+
+    for &(old, service) in &change.services {
+        if let Some(old) = old {
+            effects.extend(find_idle(change, old, service));
+        }
+    }
+    effects
+}
+
+/// Finds the unmanaged volumes that no task uses now, and that new constraints exclude.
+fn find_idle(change: &Change<'_>, old: &Service, service: &Service) -> Vec<Effect> {
+    let view = change.after;
+    let Some((old_spec, spec)) = old.task_spec().zip(service.task_spec()) else {
+        return Vec::new();
+    };
+    if old_spec.placement == spec.placement {
+        return Vec::new();
+    }
+
+    let managed = managed_claims(view, service, spec, 1);
+    let mut effects = Vec::new();
+    for claim in claim::first_slot_claims(service) {
+        let is_idle = !claim.mount.read_only
+            && claim::find_mount(old, &claim.name).is_some()
+            && managed.iter().all(|other| other.name != claim.name)
+            && nodes_in_use(view, old, &claim.name).is_empty();
+        let excluded = unmanaged_copies(view, &claim.name).into_iter().find(|copy| {
+            matches_placement(copy.node, old_spec) && !matches_placement(copy.node, spec)
+        });
+
+        if is_idle && let Some(copy) = excluded {
+            let kind = EffectKind::LeavesNode { node: copy.node.hostname().to_owned() };
+            effects.push(Effect::new(service, Data::Volume(claim.name), kind));
         }
     }
     effects

@@ -17,6 +17,8 @@ use swarm_spec::volume::claim::{self, Claim};
 
 use super::data::{is_per_slot, written};
 use super::{Change, Data, Effect, EffectKind, Users, may_run};
+use crate::slot::bound_copy::is_live;
+use crate::slot::mounts;
 use crate::volume::locate::{can_manage, nodes_in_use};
 
 pub(super) fn find<'a>(change: &Change<'a>, users: &Users<'a, '_>) -> Vec<Effect> {
@@ -231,18 +233,24 @@ fn is_known_duplicate(
     }
 }
 
-/// Returns whether both services run the same program and write to the same files of `data`.
+/// Returns whether both services run the same program and write to the same files of `data`. The
+/// outdated tasks of `second` count, because its update may be slow or paused.
 fn duplicates(view: &View, first: &Service, second: &Service, mount: &Mount, data: &Data) -> bool {
-    let writes = |service: &Service| {
-        may_run(service)
-            && written(service).any(|(other, written)| {
-                written == *data && other.volume_subpath == mount.volume_subpath
-            })
+    let writes = |service: &Service, spec: &TaskSpec| {
+        mounts(spec).iter().any(|other| {
+            !other.read_only
+                && other.volume_subpath == mount.volume_subpath
+                && Data::of(service, other, 1).as_ref() == Some(data)
+        })
     };
-    let Some((spec, other)) = first.task_spec().zip(second.task_spec()) else { return false };
-    if !writes(second) || !writes(first) || program(spec) != program(other) {
+    let Some(spec) = first.task_spec().filter(|spec| may_run(first) && writes(first, spec)) else {
         return false;
-    }
+    };
+
+    let outdated = view.outdated_tasks(second).filter(|task| is_live(task));
+    let specs = second.task_spec().into_iter().chain(outdated.filter_map(|t| t.spec.as_deref()));
+    let mut writers = specs.filter(|other| may_run(second) && writes(second, other));
+    let Some(other) = writers.find(|other| program(spec) == program(other)) else { return false };
 
     let is_on_node = mount.volume_driver_opts.is_empty()
         && swarm_api::mount::is_local_driver(&mount.volume_driver);
