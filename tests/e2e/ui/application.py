@@ -131,6 +131,18 @@ def restore_backup(page, site, directory):
     expect(page.get_by_role("heading", name="rescue", exact=True)).to_be_visible()
 
 
+def accept_effect(page):
+    click(page, "Applications", "notes", "Edit")
+    page.get_by_label("Contents of compose.yaml").fill(COMPOSE_FILE.replace("data:/data", "data:/other"))
+    click(page, "Preview changes")
+    expect(page.locator(".notice.warning", has_text="unmounted:notes_data")).to_be_visible()
+
+    click(page, "Deploy")
+    expect(page.get_by_role("dialog")).to_contain_text("would find no volume at /data")
+    check_accessibility(page)
+    submit_dialog(page, "Accept and continue", "Deployed revision")
+
+
 def wait_for_site(page, site):
     deadline = time.monotonic() + TIMEOUT_MS / 1000
     while True:
@@ -156,6 +168,7 @@ def test_application(page, address, directory):
     expect(page.locator("#toast")).to_contain_text("Rolled back notes to revision 1")
     wait_for_revision(page, 3)
     restore_backup(page, site, directory)
+    accept_effect(page)
 
 
 main({"application": test_application})

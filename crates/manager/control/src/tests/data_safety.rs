@@ -340,7 +340,7 @@ async fn acceptance_covers_only_its_effect_and_its_request() {
     }
 
     let warnings = update(&accepting(&context, "shared:data"), spec()).await.unwrap();
-    assert!(warnings.concat().starts_with("accepted shared:data: 2 replicas"), "{warnings:?}");
+    assert!(warnings.concat().ends_with("to the volume data (shared:data)"), "{warnings:?}");
 
     update(&context, with_mounts("db", 1, &["src=data"])).await.unwrap();
     assert_eq!(effects(roll_back(&context, "db").await), "shared:data");
@@ -379,7 +379,7 @@ async fn dry_run_has_the_same_effects() {
     assert_eq!(effects(simulate(&context).await), "shared:data");
 
     let warnings = simulate(&accepting(&context, "shared:data")).await.unwrap().warnings;
-    assert!(warnings.concat().starts_with("accepted shared:data"), "{warnings:?}");
+    assert!(warnings.concat().ends_with("(shared:data)"), "{warnings:?}");
 }
 
 #[tokio::test]

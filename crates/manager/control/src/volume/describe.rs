@@ -27,7 +27,7 @@ pub fn warnings(before: &View, after: &View, now: UnixTime) -> Vec<Warning> {
     let effects = Change::between(before, after).effects(now);
     let warn = |effect: &Effect| {
         let text = match effect.name() {
-            Some(name) => format!("accepted {name}: {}", summary(effect)),
+            Some(name) => format!("{} ({name})", summary(effect)),
             None => summary(effect),
         };
         Warning::new(DATA_EFFECT, text).about(effect.data.name())

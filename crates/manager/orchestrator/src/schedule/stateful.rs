@@ -18,7 +18,9 @@ use super::{PendingTasks, apply_decision, predecessor, task_group};
 use crate::allocate::IpPools;
 use crate::pass::Pass;
 use crate::pass::wake::WakeupTime;
-use crate::slot::bound_copy::{bound_generation, is_live, mounted_names, next_generation, next_node};
+use crate::slot::bound_copy::{
+    bound_generation, is_live, mounted_names, next_generation, next_node,
+};
 use crate::slot::siblings;
 use crate::volume::automatic_move::VolumeGroup;
 use crate::volume::binding::{bind, ensure_volume, managed_claims};
