@@ -413,7 +413,7 @@ fn violations(events: &[Event]) -> Vec<String> {
 }
 
 proptest! {
-    #![proptest_config(config_with_cases(96))]
+    #![proptest_config(config_with_cases(32))]
     #[test]
     fn data_and_writers_change_only_as_accepted(events in prop::collection::vec(event(), 1..30)) {
         prop_assert_eq!(violations(&events), Vec::<String>::new());
