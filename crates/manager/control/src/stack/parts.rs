@@ -6,7 +6,7 @@
 
 use swarm_api::natural_sort::natural_cmp;
 use swarm_api::object::Stored;
-use swarm_api::{Config, Network, Secret, Service, Stack};
+use swarm_api::{Config, Network, Secret, Service, Stack, Volume};
 use swarm_raft_store::View;
 use swarm_rpc::StackPart;
 use swarm_rpc::stack_part::{Fate, Type};
@@ -20,12 +20,13 @@ pub fn list(view: &View, stack: &str, data: &StackData<'_>) -> Vec<StackPart> {
     let variables = stored.and_then(|stored| stored.variables.as_ref());
     let variables = variables.into_iter().flat_map(|variables| variables.values.keys());
     let history = stored.filter(|stored| !stored.revisions.is_empty()).map(|_| "");
+    let own_volumes: Vec<String> = data.own_volumes.iter().copied().map(volume_name).collect();
     let of_values = if data.is_empty() { Fate::Removed } else { Fate::Kept };
 
     [
         named(Type::Service, Fate::Removed, member_names::<Service>(view, stack)),
         named(Type::Network, Fate::Removed, member_names::<Network>(view, stack)),
-        named(Type::Volume, Fate::Kept, data.own_volumes.iter().map(|volume| volume.name())),
+        named(Type::Volume, Fate::Kept, own_volumes.iter().map(String::as_str)),
         named(Type::Volume, Fate::External, data.other_volumes.iter().copied()),
         named(Type::HostPath, Fate::External, data.host_paths.iter().copied()),
         named(Type::Secret, of_values, member_names::<Secret>(view, stack)),
@@ -34,6 +35,16 @@ pub fn list(view: &View, stack: &str, data: &StackData<'_>) -> Vec<StackPart> {
         named(Type::History, of_values, history),
     ]
     .concat()
+}
+
+/// The random name of an anonymous volume says nothing about its data, so its place stands for it.
+fn volume_name(volume: &Volume) -> String {
+    let Some(anonymous) = &volume.anonymous else { return volume.name().to_owned() };
+    let target = anonymous.mount.as_ref().map_or("", |mount| &mount.target);
+    match anonymous.slot {
+        0 => format!("{target} of {} on {}", anonymous.service_name, volume.hostname),
+        slot => format!("{target} of {}.{slot}", anonymous.service_name),
+    }
 }
 
 fn member_names<'v, T: Stored>(view: &'v View, stack: &str) -> impl Iterator<Item = &'v str> {

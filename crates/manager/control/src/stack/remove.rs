@@ -60,7 +60,7 @@ fn remove_parts(
     remove_members::<Network>(tx, stack, &mut response, network::remove_one)?;
 
     if request.purge {
-        remove_volumes(context, tx, &data.own_volumes)?;
+        remove_volumes(context, tx, stack, &data.own_volumes)?;
         for part in response.parts.iter_mut().filter(|part| part.fate() == Fate::Kept) {
             part.set_fate(Fate::Removed);
         }
@@ -73,11 +73,18 @@ fn remove_parts(
 fn remove_volumes(
     context: &ControlContext,
     tx: &mut Transaction,
+    stack: &str,
     volumes: &[&Volume],
 ) -> Result<(), ApiError> {
     let now = context.clock.now();
     for stored in volumes {
-        let mut volume = volume::lookup::managed(context, tx.view(), stored.name())?;
+        // Anyone who writes a mount chooses its labels, so the name must belong to the caller too. An
+        // anonymous volume has a random name, but the orchestrator has recorded its stack.
+        if stored.anonymous.as_ref().is_none_or(|anonymous| anonymous.stack != stack) {
+            operator::check_volume(context.client.as_ref(), tx.view(), stored.name())?;
+        }
+
+        let mut volume = Volume::clone(stored);
         volume::operation::ensure_idle(&mut volume, now)?;
         volume::removal::remove(tx, volume, Copies::Retain, now)?;
     }

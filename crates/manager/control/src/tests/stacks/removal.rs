@@ -128,16 +128,29 @@ async fn any_writable_storage_keeps_the_values() {
     }
 }
 
-/// The `VOLUME` of an image is in no spec.
+/// The `VOLUME` of an image is in no spec, and its name has no prefix.
 #[tokio::test]
-async fn volume_without_a_mount_keeps_the_values() {
-    let context = test_context().await;
-    deploy_with_mount(&context, "type=tmpfs").await;
-    add_volume(&context, &"a".repeat(64), "shop").await;
+async fn anonymous_volume_stays_until_an_operator_purges_the_stack() {
+    let (root, operator) = root_and_operator(&["shop"]).await;
+    deploy(&operator, shop("a", "b")).await.unwrap();
+    let name = "a".repeat(64);
+    add_volume(&root, &name, "shop").await;
+    let anonymous = AnonymousVolume {
+        service_name: "shop_web".into(),
+        stack: "shop".into(),
+        slot: 1,
+        mount: Some(AnonymousMount { target: "/db".into(), ..Default::default() }),
+        ..Default::default()
+    };
+    let id = format!("id-{name}");
+    let mark = |volume: &mut Volume| volume.anonymous = Some(anonymous.clone());
+    crate::testing::volumes::edit(&root, &id, mark).await;
 
-    remove(&context).await.unwrap();
+    let kept = with_fate(&remove(&operator).await.unwrap().parts, Fate::Kept);
+    assert_eq!(kept[..2], ["volume /db of shop_web.1", "secret shop_key"]);
 
-    assert!(password(&context).await.is_some());
+    purge(&operator).await.unwrap();
+    assert_eq!(names::<Volume>(&root), [""; 0]);
 }
 
 #[tokio::test]
