@@ -108,5 +108,5 @@ fn meaning(text: &str) -> Result<Stack, String> {
     stack.secrets.retain(|secret| used.contains(&secret.name));
     stack.configs.retain(|config| used.contains(&config.name));
     stack.positions.clear();
-    Ok(Stack { warnings: Vec::new(), sources: Vec::new(), ..stack })
+    Ok(Stack { warnings: Vec::new(), warning_causes: Vec::new(), sources: Vec::new(), ..stack })
 }

@@ -92,6 +92,7 @@ pub fn convert(
         services,
         positions,
         warnings: Vec::new(),
+        warning_causes: Vec::new(),
         sources: Vec::new(),
         profiles: Vec::new(),
     };

@@ -193,6 +193,16 @@ impl Report {
         occurrences.services.extend(service.map(str::to_owned));
     }
 
+    /// Returns the cause of each warning, and the services that have it, without a position.
+    pub fn warning_causes(&self) -> Vec<String> {
+        let mut causes = self.warnings.clone();
+        for ((setting, message), occurrences) in &self.causes {
+            causes[occurrences.index] =
+                format!("{setting}: {message} ({})", occurrences.describe());
+        }
+        causes
+    }
+
     /// Returns `value` and one warning for each cause, or fails if any errors were recorded.
     pub fn finish<T>(mut self, value: T) -> Result<(T, Vec<String>), ComposeErrors> {
         if !self.errors.is_empty() {

@@ -77,8 +77,9 @@ pub fn load(options: &LoadOptions) -> Result<Stack, ComposeErrors> {
         }));
     }
 
+    let warning_causes = report.warning_causes();
     let (stack, warnings) = report.finish(converted)?;
-    Ok(Stack { warnings, sources, profiles: profiles.enabled, ..stack })
+    Ok(Stack { warnings, warning_causes, sources, profiles: profiles.enabled, ..stack })
 }
 
 /// Output of `stack config`.

@@ -121,3 +121,17 @@ fn bounds_the_expansion_of_references() {
     let large = format!("{{user: {}}}", "u".repeat(1 << 20));
     assert!(services(100, &|_| 100, &large).contains("stack is larger than 64 MiB"));
 }
+
+#[test]
+fn warning_that_has_only_moved_has_the_same_cause() {
+    let load = |start: &str, service: &str| {
+        let definition = "{image: app, secrets: [{source: key, mode: 440}]}";
+        let secrets = "secrets: {key: {external: true}}";
+        load_text(&format!("{start}services:\n  {service}: {definition}\n{secrets}\n")).unwrap()
+    };
+    let (known, moved, other) = (load("", "db"), load("\n\n", "db"), load("", "web"));
+
+    assert_ne!(moved.warnings, known.warnings);
+    assert_eq!(moved.warning_causes, known.warning_causes);
+    assert_ne!(other.warning_causes, known.warning_causes);
+}

@@ -166,6 +166,7 @@ fn rendered_output_deploys_identically_from_any_directory() {
     let mut reloaded = load(&[Source::Stdin(rendered.clone())], &BTreeMap::new(), "shop").unwrap();
     for stack in [&mut deployed, &mut reloaded] {
         stack.warnings.clear();
+        stack.warning_causes.clear();
         stack.positions.clear();
         stack.sources.clear();
     }

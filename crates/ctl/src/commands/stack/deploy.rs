@@ -105,14 +105,14 @@ impl DeployFlags {
             self.project.load_options(self.stack.clone()).await?
         };
 
-        let ConvertedStack { mut spec, builds, warnings } =
-            ConvertedStack::from(&swarm_compose::load(&options)?);
+        let loaded = swarm_compose::load(&options)?;
+        let ConvertedStack { mut spec, builds, warnings } = ConvertedStack::from(&loaded);
         if self.strict || self.change.dry_run {
             report_warnings(&warnings, self.strict)?;
         } else {
-            print_new_warnings(client, &spec.name, &warnings).await;
+            print_new_warnings(client, &spec.name, &warnings, &loaded.warning_causes).await;
         }
-        file_warnings::record(&mut spec, &warnings);
+        file_warnings::record(&mut spec, &loaded.warning_causes);
 
         let request =
             ApplyStackRequest { spec: Some(spec), prune: self.prune, ..Default::default() };
@@ -171,10 +171,10 @@ impl DeployFlags {
 }
 
 /// Prints the warnings that the stack's latest revision did not have, and counts the others.
-async fn print_new_warnings(client: &Client, stack: &str, warnings: &[String]) {
+async fn print_new_warnings(client: &Client, stack: &str, warnings: &[String], causes: &[String]) {
     // If the managers cannot be asked, the deployment itself reports the reason.
     let selected =
-        timeout(LOOKUP_TIMEOUT, file_warnings::select_new(client, stack, warnings)).await;
+        timeout(LOOKUP_TIMEOUT, file_warnings::select_new(client, stack, warnings, causes)).await;
     let Ok(Ok(mut lines)) = selected else { return print_warnings(warnings) };
 
     let hint = "--dry-run shows all warnings";
