@@ -40,7 +40,7 @@ pub fn parse_documents(file: &Arc<str>, text: &str) -> Result<Vec<Node>, Diagnos
                 ),
                 None => format!("invalid YAML: {}", error.info()),
             };
-            syntax_error(&position, message)
+            syntax_error(&position, message + &no_break_space_hint(text, position.line))
         })?;
         if let Some(line) = find_invalid_bytes(text, &event, &span) {
             return Err(syntax_error(&builder.position_at(line, 0), NotText::REASON));
@@ -52,6 +52,16 @@ pub fn parse_documents(file: &Arc<str>, text: &str) -> Result<Vec<Node>, Diagnos
         return Ok(vec![Node::new(Value::Map(Vec::new()), &builder.position_at(1, 0))]);
     }
     Ok(builder.documents)
+}
+
+/// Names a no-break space on `line` or on the line before it. Text from a web page has them, and
+/// they look like the spaces that YAML requires.
+fn no_break_space_hint(text: &str, line: usize) -> String {
+    let mut nearby = (1..=line).zip(text.lines()).skip(line.saturating_sub(2));
+    match nearby.find(|(_, content)| content.contains('\u{a0}')) {
+        Some((number, _)) => format!(" (replace the no-break space on line {number} with a space)"),
+        None => String::new(),
+    }
 }
 
 /// Returns the line at which a scalar has bytes that are not text. An escape sequence can produce any

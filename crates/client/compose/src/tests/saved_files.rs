@@ -82,6 +82,13 @@ fn bytes_that_are_not_text_are_allowed_only_in_comments() {
 }
 
 #[test]
+fn syntax_error_names_a_no_break_space() {
+    let text = "services:\n  web:\u{a0}x\n    image: i\n";
+    let error = error(&options(&[("compose.yaml", text.as_bytes())]));
+    assert!(error.contains("no-break space on line 2"), "{error}");
+}
+
+#[test]
 fn format_selects_the_syntax_of_an_env_file() {
     let env_file = b"NAME=main\nPORT=8080 # web\nPEER=${NAME}\n";
     let with_format = |format: &str| {
