@@ -97,7 +97,7 @@ async fn second_writer_is_rejected_with_the_choices() {
 2 replicas of service db would write to the volume data. Nothing was changed.
     Two database servers on the same files corrupt them. Choose one of these for the volume:
     - One volume for each replica: set 'name: data{{.Task.SlotSuffix}}'.
-    - One volume on each node: add the label swarm.sharing=per-node.
+    - One volume and at most one replica on each node: add the label swarm.sharing=per-node.
     - One shared volume, never for a database: add the label swarm.sharing=all.
     In each case, the first replica keeps the existing data.
     Without a Compose file, give --mount or --mount-add one of these values:
@@ -156,6 +156,7 @@ async fn one_writer_of_unmanaged_storage_does_not_become_several() {
     for (mount, expected) in [
         ("src=nfs,volume-opt=type=nfs,volume-opt=device=:/db", "shared:nfs"),
         ("type=bind,src=/srv/db/", "shared:/srv/db"),
+        ("type=bind,src=/srv/app.sqlite", "shared:/srv/app.sqlite"),
         ("src=db-{{.Node.Hostname}}", "shared:db-NODE"),
         ("src=cache,volume-label=swarm.on-node-loss=recreate", "shared:cache"),
     ] {
@@ -179,6 +180,8 @@ async fn safe_mounts_need_no_choice() {
         "type=tmpfs",
         "type=bind,src=/srv/static,ro",
         "type=bind,src=/srv/db-{{.Task.Slot}}",
+        "type=bind,src=/srv/nginx.conf",
+        "type=bind,src=/",
         "type=bind,src=/var/run/docker.sock",
     ] {
         let context = cluster_with_db().await;

@@ -338,7 +338,7 @@ async fn doctor_names_unprotected_data() {
     let problems = volume::local_data::UnprotectedData.problems(&view, UnixTime::EPOCH);
     let [problem] = &problems[..] else { panic!("{problems:?}") };
     assert_eq!(problem.subject(), "service web");
-    assert!(problem.cause.ends_with(": volume uploads, host directory /srv/web"), "{problem:?}");
+    assert!(problem.cause.ends_with(": volume uploads, host path /srv/web"), "{problem:?}");
 }
 
 #[tokio::test]

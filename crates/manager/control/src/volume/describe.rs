@@ -206,9 +206,7 @@ fn policy_choices(key: &str, label: &str) -> String {
 fn sharing_choices(data: &Data, mount: &Mount) -> Vec<String> {
     let danger = "Two database servers on the same files corrupt them.";
     let Data::Volume(name) = data else {
-        return vec![format!(
-            "{danger} If the service only reads the directory, mount it read-only."
-        )];
+        return vec![format!("{danger} If the service only reads that path, mount it read-only.")];
     };
 
     let is_local = swarm_api::mount::is_local_driver(&mount.volume_driver)
@@ -222,7 +220,8 @@ fn sharing_choices(data: &Data, mount: &Mount) -> Vec<String> {
     let mut lines = vec![
         format!("{danger} Choose one of these for the volume:"),
         format!("- One volume for each replica: set 'name: {name}{{{{.Task.SlotSuffix}}}}'."),
-        "- One volume on each node: add the label swarm.sharing=per-node.".to_owned(),
+        "- One volume and at most one replica on each node: add the label swarm.sharing=per-node."
+            .to_owned(),
         "- One shared volume, never for a database: add the label swarm.sharing=all.".to_owned(),
         "In each case, the first replica keeps the existing data.".to_owned(),
     ];

@@ -186,6 +186,7 @@ async fn host_access_in_another_stack_cannot_use_what_operators_write() {
 
         let mut confined = stack_service(&format!("infra_{index}"), "infra");
         add_input(container_mut(&mut confined));
+        container_mut(&mut confined).args = vec![index.to_string()];
         create_service(&root, confined).await.unwrap();
     }
 

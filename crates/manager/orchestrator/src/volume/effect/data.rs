@@ -12,6 +12,28 @@ use crate::slot::mounts;
 
 /// Host directories that give access to the host instead of storing data.
 const SYSTEM_DIRS: [&str; 6] = ["/dev", "/etc", "/proc", "/run", "/sys", "/var/run"];
+/// Endings of sockets, and of files that are configuration even if they are mounted without `:ro`.
+/// Other single files can be data, such as a SQLite database or `acme.json`.
+const SETTINGS_SUFFIXES: [&str; 18] = [
+    ".cfg",
+    ".cnf",
+    ".conf",
+    ".crt",
+    ".env",
+    ".html",
+    ".ini",
+    ".key",
+    ".pem",
+    ".properties",
+    ".sh",
+    ".sock",
+    ".toml",
+    ".txt",
+    ".xml",
+    ".yaml",
+    ".yml",
+    "Caddyfile",
+];
 /// Maximum number of slots to compare. One template produces the names of all slots.
 const MAX_SLOTS: usize = 64;
 
@@ -58,14 +80,16 @@ impl fmt::Display for Data {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Volume(name) => write!(formatter, "volume {name}"),
-            Self::Directory(path) => write!(formatter, "host directory {path}"),
+            Self::Directory(path) => write!(formatter, "host path {path}"),
             Self::Anonymous(path) => write!(formatter, "anonymous volume {path}"),
         }
     }
 }
 
 fn may_hold_data(source: &str) -> bool {
-    !source.ends_with(".sock") && !SYSTEM_DIRS.iter().any(|dir| Path::new(source).starts_with(dir))
+    let path = Path::new(source);
+    let is_system = path == Path::new("/") || SYSTEM_DIRS.iter().any(|dir| path.starts_with(dir));
+    !is_system && !SETTINGS_SUFFIXES.iter().any(|suffix| source.ends_with(suffix))
 }
 
 /// Removes repeated and trailing slashes.
