@@ -152,7 +152,7 @@ fn print_removed(response: &RemoveStackResponse) -> Result<()> {
 
 /// Prints to stderr, so that stdout lists only what is removed, as with Docker.
 fn print_kept(stack: &str, response: &RemoveStackResponse) {
-    for part in response.parts.iter().filter(|part| part.fate() != Fate::Removed) {
+    for part in response.parts.iter().filter(|part| part.fate() == Fate::Kept) {
         output::diagnostic(format_args!("Keeping {part}"));
     }
     if response.parts.iter().any(|part| part.fate() == Fate::Kept) {
@@ -160,6 +160,9 @@ fn print_kept(stack: &str, response: &RemoveStackResponse) {
             "A later deployment of {stack} uses these. To delete them, run 'swarmctl stack rm \
              --purge {stack}'."
         ));
+    }
+    for part in response.parts.iter().filter(|part| part.fate() == Fate::External) {
+        output::diagnostic(format_args!("Keeping {part}, which --purge does not delete"));
     }
 }
 

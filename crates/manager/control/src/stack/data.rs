@@ -31,6 +31,7 @@ impl<'a> StackData<'a> {
         // A new volume exists before its node has reported it.
         for service in members::<Service>(view, stack) {
             data.add_mounts(service, |_| true);
+            data.add_unlabeled_volumes(view, service);
         }
         for service in view.by_stack::<StackManifest>(stack).flat_map(|past| &past.services) {
             data.add_mounts(service, |mount| may_exist(view, service, mount));
@@ -40,6 +41,19 @@ impl<'a> StackData<'a> {
 
     pub fn is_empty(&self) -> bool {
         self.own_volumes.is_empty() && self.other_volumes.is_empty() && self.host_paths.is_empty()
+    }
+
+    /// Adds the managed volumes without the stack's label that `service` has written to. A template
+    /// can stand for both kinds, as after a `service update` that has replaced a labeled mount.
+    fn add_unlabeled_volumes(&mut self, view: &'a View, service: &Service) {
+        for volume in view.all::<Volume>() {
+            if volume.bound_services.iter().any(|name| name == service.name())
+                && stack_name(volume) != stack_name(service)
+                && find_mount(service, volume.name()).is_some_and(|mount| !mount.read_only)
+            {
+                self.other_volumes.insert(volume.name());
+            }
+        }
     }
 
     /// Adds the writable mounts of `service`. `exists` selects among those of named volumes.

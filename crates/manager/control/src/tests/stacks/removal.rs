@@ -23,10 +23,11 @@ async fn deploy_with_mount(context: &ControlContext, mount: &str) {
         .unwrap();
 }
 
-/// Creates a managed volume with the label of `stack`, as the orchestrator does for a task.
+/// Creates a managed volume with the label of `stack`, as the orchestrator does for a task. Its ID is
+/// the first 20 characters of its name.
 async fn add_volume(context: &ControlContext, name: &str, stack: &str) {
     let annotations = labeled(name, stack);
-    let volume = Volume { id: format!("id-{name}"), annotations, ..Volume::default() };
+    let volume = Volume { id: format!("{name:.20}"), annotations, ..Volume::default() };
     context.store.transact(UnixTime::EPOCH, |tx| tx.create(volume.clone())).await.unwrap();
 }
 
@@ -142,15 +143,28 @@ async fn anonymous_volume_stays_until_an_operator_purges_the_stack() {
         mount: Some(AnonymousMount { target: "/db".into(), ..Default::default() }),
         ..Default::default()
     };
-    let id = format!("id-{name}");
     let mark = |volume: &mut Volume| volume.anonymous = Some(anonymous.clone());
-    crate::testing::volumes::edit(&root, &id, mark).await;
+    crate::testing::volumes::edit(&root, &name[..20], mark).await;
 
     let kept = with_fate(&remove(&operator).await.unwrap().parts, Fate::Kept);
     assert_eq!(kept[..2], ["volume /db of shop_web.1", "secret shop_key"]);
 
     purge(&operator).await.unwrap();
     assert_eq!(names::<Volume>(&root), [""; 0]);
+}
+
+#[tokio::test]
+async fn volume_of_a_replica_is_listed_even_without_the_label() {
+    let context = test_context().await;
+    deploy_with_mount(&context, "src=shop_data{{.Task.SlotSuffix}}").await;
+    add_volume(&context, "shop_data", "shop").await;
+    add_volume(&context, "shop_data-2", "").await;
+    let bind = |volume: &mut Volume| volume.bound_services = vec!["shop_web".into()];
+    crate::testing::volumes::edit(&context, "shop_data-2", bind).await;
+
+    let parts = remove(&context).await.unwrap().parts;
+
+    assert_eq!(with_fate(&parts, Fate::External), ["volume shop_data-2"]);
 }
 
 #[tokio::test]
