@@ -33,6 +33,7 @@ use tonic::{Request, Status};
 
 use crate::lifecycle::CLUSTER_ID;
 use crate::node_certificate::NodeCertificate;
+use crate::scenario::managers::worker_node;
 use crate::world::World;
 
 /// Interval between heartbeats and task state updates.
@@ -272,9 +273,11 @@ impl Agent {
         });
     }
 
-    /// Returns the description that the scenario has stored for this node.
+    /// Returns the description that the scenario has stored for this node. The first manager has
+    /// none, and gets the minimal one, because a node without a version counts as too old.
     fn description(&self) -> Option<NodeDescription> {
-        self.latest_view()?.get::<Node>(Id::new(&self.node_id))?.description.clone()
+        let stored = self.latest_view()?.get::<Node>(Id::new(&self.node_id))?.description.clone();
+        stored.or_else(|| worker_node(&self.node_id).description)
     }
 
     fn latest_view(&self) -> Option<View> {
