@@ -5,6 +5,7 @@ mod data_updates;
 mod edits;
 mod outcomes;
 mod removal;
+mod rename;
 mod revisions;
 mod sops_files;
 mod uploads;

@@ -104,9 +104,12 @@ pub fn summary(effect: &Effect) -> String {
             "{replicas} replicas of service {service} need the node of the {data}, but \
              max_replicas_per_node allows fewer"
         ),
-        EffectKind::JoinsWriter { other } => format!(
-            "service {service} would run the same image and command on the {data} as service {other}"
-        ),
+        EffectKind::JoinsWriter { other } => {
+            format!("service {service} would run the same image on the {data} as service {other}")
+        }
+        EffectKind::Renames { from } => {
+            format!("service {service} would replace service {from}, but start without its {data}")
+        }
         EffectKind::Unmounts { target, successor } => {
             let replacement = match successor {
                 Some(successor) if successor == data => "other files".to_owned(),
@@ -159,6 +162,10 @@ fn advice(effect: &Effect) -> Vec<String> {
         EffectKind::JoinsWriter { other } => format!(
             "Two database servers on the same files corrupt them. If you have renamed the service, \
              remove {other} first, or deploy with --prune."
+        ),
+        EffectKind::Renames { from } => format!(
+            "An anonymous volume belongs to the name of its service. The data is not deleted. To \
+             keep using it, keep the name {from}."
         ),
         EffectKind::Unmounts { .. } if matches!(effect.data, Data::Anonymous(_)) => {
             "The anonymous volume would be deleted after a day. To keep using it, remove the new \

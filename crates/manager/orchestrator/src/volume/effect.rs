@@ -13,6 +13,7 @@
 //! | `eviction` | Must a task leave a node whose data does not follow it? |
 //! | `replica` | Does each replica keep its host directories and its anonymous volumes? |
 //! | `protection` | Do the backups and the standby copy continue? |
+//! | `rename` | Is a new service an earlier one of its stack, under another name? |
 //! | `replacement` | What has a simulated task found on its new node? |
 
 mod accept;
@@ -21,6 +22,7 @@ mod data;
 mod eviction;
 mod mounts;
 mod protection;
+mod rename;
 mod replacement;
 mod replica;
 mod writers;
@@ -64,10 +66,12 @@ pub enum EffectKind {
     Diverges { replicas: u64, mount: Box<Mount> },
     /// The replicas need the node of the volume, but `max_replicas_per_node` allows fewer.
     ExceedsNodeLimit { replicas: u64 },
-    /// The service runs the same program on the same files as the service `other`.
+    /// The service runs the same image on the same files as the service `other`.
     JoinsWriter { other: String },
     /// The path `target` shows `successor` instead of the data, or only the files of the image.
     Unmounts { target: String, successor: Option<Data> },
+    /// The service replaces the service `from`, whose anonymous volume it does not get.
+    Renames { from: String },
     /// A task must leave `node`, and the data stays there.
     LeavesNode { node: String },
     /// A task is replaced, and the cluster version does not yet allow its data to follow.
@@ -95,7 +99,7 @@ impl Effect {
             EffectKind::Diverges { .. } => Danger::Diverging,
             EffectKind::ExceedsNodeLimit { .. } => Danger::NodeLimit,
             EffectKind::JoinsWriter { .. } => Danger::SecondWriter,
-            EffectKind::Unmounts { .. } => Danger::Unmounted,
+            EffectKind::Unmounts { .. } | EffectKind::Renames { .. } => Danger::Unmounted,
             EffectKind::LeavesNode { .. } | EffectKind::IsUntracked => Danger::LeftBehind,
             EffectKind::StartsEmpty { .. } => Danger::Empty,
             EffectKind::AmbiguousCopy { .. } => Danger::OtherCopy,
@@ -191,6 +195,13 @@ impl<'a> Change<'a> {
         }
         effects.extend(eviction::find(self));
         effects.extend(replica::find(self));
+
+        // A renamed service can also be a duplicate, and its replicas have the same paths.
+        for effect in rename::find(self) {
+            if !effects.contains(&effect) {
+                effects.push(effect);
+            }
+        }
         effects
     }
 

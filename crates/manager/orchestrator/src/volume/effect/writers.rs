@@ -251,7 +251,11 @@ fn duplicates(view: &View, first: &Service, second: &Service, mount: &Mount, dat
     let specs = second.task_spec().into_iter().chain(outdated.filter_map(|t| t.spec.as_deref()));
     let mut writers = specs.filter(|other| may_run(second) && writes(second, other));
     let Some(other) = writers.find(|other| program(spec) == program(other)) else { return false };
+    may_meet(view, spec, other, mount)
+}
 
+/// Returns whether tasks with the two specs can get the same files through `mount`.
+pub(super) fn may_meet(view: &View, spec: &TaskSpec, other: &TaskSpec, mount: &Mount) -> bool {
     let is_on_node = mount.volume_driver_opts.is_empty()
         && swarm_api::mount::is_local_driver(&mount.volume_driver);
     !is_on_node
@@ -261,6 +265,11 @@ fn duplicates(view: &View, first: &Service, second: &Service, mount: &Mount, dat
 /// Returns the repository of the image, the entrypoint and the arguments.
 fn program(spec: &TaskSpec) -> Option<(String, &[String], &[String])> {
     let container = spec.container.as_ref()?;
-    let image = ImageRef::parse(&container.image).ok()?;
-    Some((repository_of(&image), &container.command, &container.args))
+    Some((repository(spec)?, &container.command, &container.args))
+}
+
+/// Returns the name of the image without its tag and digest.
+pub(super) fn repository(spec: &TaskSpec) -> Option<String> {
+    let image = ImageRef::parse(&spec.container.as_ref()?.image).ok()?;
+    Some(repository_of(&image))
 }

@@ -1,0 +1,58 @@
+//! A renamed service neither joins its predecessor on a volume, nor starts without its data.
+
+use swarm_api::time::UnixTime;
+use swarm_api::{AnonymousMount, AnonymousVolume};
+
+use super::*;
+
+/// Returns `shop` with one replica of its service, under `name` and with a command of its own.
+fn shop_as(name: &str, mounts: &[&str]) -> StackSpec {
+    shop_with(|stack| {
+        let spec = web(stack);
+        spec.annotations.as_mut().unwrap().name = name.into();
+        spec.mode = None;
+        container(spec).args = vec![format!("--name={name}")];
+        for mount in mounts {
+            container(spec).mounts.push(swarm_spec::mount::parse_csv(mount).unwrap());
+        }
+    })
+}
+
+#[tokio::test]
+async fn renamed_service_with_another_command_is_a_second_writer() {
+    let context = test_context().await;
+    let mounts = ["type=volume,src=db,target=/data,volume-opt=type=nfs,volume-opt=device=:/db"];
+    deploy(&context, shop_as("shop_db", &mounts)).await.unwrap();
+
+    let spec = Some(shop_as("shop_postgres", &mounts));
+    let request = ApplyStackRequest { spec, ..Default::default() };
+    let error = handlers::apply(&context, request).await.unwrap_err().to_string();
+
+    assert!(error.contains("second-writer:db"), "{error}");
+    // Pruning removes the first writer.
+    deploy(&context, shop_as("shop_postgres", &mounts)).await.unwrap();
+}
+
+#[tokio::test]
+async fn renamed_service_does_not_leave_its_anonymous_volume() {
+    let context = test_context().await;
+    deploy(&context, shop_as("shop_db", &[])).await.unwrap();
+    let anonymous = AnonymousVolume {
+        service_name: "shop_db".into(),
+        stack: "shop".into(),
+        slot: 1,
+        mount: Some(AnonymousMount { target: "/data".into(), ..Default::default() }),
+        ..Default::default()
+    };
+    let annotations = labeled("generated", "shop");
+    let volume =
+        Volume { id: "v".into(), annotations, anonymous: Some(anonymous), ..Volume::default() };
+    context.store.transact(UnixTime::EPOCH, |tx| tx.create(volume.clone())).await.unwrap();
+
+    let error = deploy(&context, shop_as("shop_postgres", &[])).await.unwrap_err();
+
+    assert!(error.contains("unmounted:/data") && error.contains("shop_db"), "{error}");
+    let accepting = crate::tests::data_safety::accepting(&context, "unmounted:/data");
+    deploy(&accepting, shop_as("shop_postgres", &[])).await.unwrap();
+    deploy(&context, shop_as("shop_db", &[])).await.unwrap();
+}

@@ -1,0 +1,99 @@
+//! Finds the services of a stack that a deployment has renamed.
+//!
+//! A Compose file has no way to say that `postgres` is the former `db`. So a new service counts as
+//! the successor of each earlier service of its stack that has the same image. Its command may
+//! differ, because a rename often comes with other edits.
+
+use std::time::Duration;
+
+use swarm_api::mount::Sharing;
+use swarm_api::object::Stored;
+use swarm_api::stack::stack_of;
+use swarm_api::time::UnixTime;
+use swarm_api::{Service, Stack, Volume, one_off};
+
+use super::data::written;
+use super::writers::{may_meet, repository};
+use super::{Change, Data, Effect, EffectKind, may_run};
+
+/// Docker's CLI creates the services of a file one by one, within this time.
+const DOCKER_DEPLOYMENT_TIME: Duration = Duration::from_secs(60);
+
+pub(super) fn find(change: &Change<'_>) -> Vec<Effect> {
+    let created = change.services.iter().filter(|(old, _)| old.is_none());
+    let mut effects = Vec::new();
+    for &(_, service) in created.filter(|(_, service)| is_stack_service(service)) {
+        let earlier = change.before.all::<Service>();
+        for predecessor in earlier.filter(|other| may_precede(change, other, service)) {
+            match change.after.get::<Service>(predecessor.id()) {
+                Some(kept) => effects.extend(joined_data(change, kept, service)),
+                None => effects.extend(abandoned_volumes(change, predecessor, service)),
+            }
+        }
+    }
+    effects
+}
+
+fn is_stack_service(service: &Service) -> bool {
+    !stack_of(service).is_empty()
+        && !service.is_job()
+        && !service.labels().is_some_and(one_off::is_one_off)
+}
+
+fn may_precede(change: &Change<'_>, other: &Service, service: &Service) -> bool {
+    let image = |service: &Service| service.task_spec().and_then(repository);
+
+    stack_of(other) == stack_of(service)
+        && is_stack_service(other)
+        && image(other) == image(service)
+        && !are_from_one_file(change, other, service)
+}
+
+/// Returns whether a Docker client is still creating the services of the file that declares `other`.
+fn are_from_one_file(change: &Change<'_>, other: &Service, service: &Service) -> bool {
+    let is_whole_deployment = change.after.changes_since::<Stack>(change.before).next().is_some();
+    let created_at = |service: &Service| service.meta()?.created_at.as_ref().map(UnixTime::from);
+
+    !is_whole_deployment
+        && created_at(other).zip(created_at(service)).is_none_or(|(first, second)| {
+            second.saturating_duration_since(first) < DOCKER_DEPLOYMENT_TIME
+        })
+}
+
+/// Finds the data that both services would write to, at the same path.
+fn joined_data(change: &Change<'_>, predecessor: &Service, service: &Service) -> Vec<Effect> {
+    let (Some(first), Some(second)) = (predecessor.task_spec(), service.task_spec()) else {
+        return Vec::new();
+    };
+    if !may_run(predecessor) || !may_run(service) {
+        return Vec::new();
+    }
+
+    let joined = written(service).filter(|(mount, data)| {
+        let is_written = written(predecessor).any(|(other, other_data)| {
+            other_data == *data
+                && other.target == mount.target
+                && other.volume_subpath == mount.volume_subpath
+        });
+        is_written
+            && Sharing::of(mount) != Some(Sharing::All)
+            && may_meet(change.after, first, second, mount)
+    });
+    let kind = || EffectKind::JoinsWriter { other: predecessor.name().to_owned() };
+    joined.map(|(_, data)| Effect::new(service, data, kind())).collect()
+}
+
+/// Finds the anonymous volumes of the removed predecessor. A service that returns to its former
+/// name, as in a rollback, finds its own.
+fn abandoned_volumes(change: &Change<'_>, predecessor: &Service, service: &Service) -> Vec<Effect> {
+    let volumes = || change.before.all::<Volume>().filter_map(|volume| volume.anonymous.as_ref());
+    if volumes().any(|volume| volume.belongs_to(service)) {
+        return Vec::new();
+    }
+
+    let abandoned = volumes().filter(|volume| volume.belongs_to(predecessor));
+    let kind = || EffectKind::Renames { from: predecessor.name().to_owned() };
+    abandoned
+        .map(|volume| Effect::new(service, Data::Anonymous(volume.target().to_owned()), kind()))
+        .collect()
+}
