@@ -110,6 +110,10 @@ pub fn summary(effect: &Effect) -> String {
         EffectKind::Renames { from } => {
             format!("service {service} would replace service {from}, but start without its {data}")
         }
+        EffectKind::MayMiss { from, node } => format!(
+            "service {service} could start without the {data}, which service {from} has used on \
+             node {node}"
+        ),
         EffectKind::Unmounts { target, successor } => {
             let replacement = match successor {
                 Some(successor) if successor == data => "other files".to_owned(),
@@ -167,6 +171,9 @@ fn advice(effect: &Effect) -> Vec<String> {
             "An anonymous volume belongs to the name of its service. The data is not deleted. To \
              keep using it, keep the name {from}."
         ),
+        EffectKind::MayMiss { node, .. } => {
+            format!("To use that directory, add the constraint node.hostname=={node}.")
+        }
         EffectKind::Unmounts { .. } if matches!(effect.data, Data::Anonymous(_)) => {
             "The anonymous volume would be deleted after a day. To keep using it, remove the new \
              mount. To move its data, mount the new volume at another path first, and copy the files."

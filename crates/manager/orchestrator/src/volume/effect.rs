@@ -72,6 +72,9 @@ pub enum EffectKind {
     Unmounts { target: String, successor: Option<Data> },
     /// The service replaces the service `from`, whose anonymous volume it does not get.
     Renames { from: String },
+    /// The service mounts a directory that the removed service `from` has on `node`, but can start
+    /// on another node.
+    MayMiss { from: String, node: String },
     /// A task must leave `node`, and the data stays there.
     LeavesNode { node: String },
     /// A task is replaced, and the cluster version does not yet allow its data to follow.
@@ -100,7 +103,9 @@ impl Effect {
             EffectKind::ExceedsNodeLimit { .. } => Danger::NodeLimit,
             EffectKind::JoinsWriter { .. } => Danger::SecondWriter,
             EffectKind::Unmounts { .. } | EffectKind::Renames { .. } => Danger::Unmounted,
-            EffectKind::LeavesNode { .. } | EffectKind::IsUntracked => Danger::LeftBehind,
+            EffectKind::LeavesNode { .. }
+            | EffectKind::MayMiss { .. }
+            | EffectKind::IsUntracked => Danger::LeftBehind,
             EffectKind::StartsEmpty { .. } => Danger::Empty,
             EffectKind::AmbiguousCopy { .. } => Danger::OtherCopy,
             EffectKind::EndsBackups => Danger::NoBackups,

@@ -77,7 +77,7 @@ pub(crate) fn holding<'p>(
 }
 
 /// Returns whether the service has a single replica, and has not declared its bind mounts as shared.
-fn stays_with_directories(service: &Service) -> bool {
+pub(super) fn stays_with_directories(service: &Service) -> bool {
     let label = service.labels().and_then(|labels| labels.get(BIND_MOUNTS_LABEL));
     !service.is_job()
         && claim::max_tasks(service).is_some_and(|count| count <= 1)

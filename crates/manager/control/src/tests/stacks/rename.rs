@@ -1,7 +1,7 @@
 //! A renamed service neither joins its predecessor on a volume, nor starts without its data.
 
 use swarm_api::time::UnixTime;
-use swarm_api::{AnonymousMount, AnonymousVolume};
+use swarm_api::{AnonymousMount, AnonymousVolume, HostDirectory};
 
 use super::*;
 
@@ -55,4 +55,25 @@ async fn renamed_service_does_not_leave_its_anonymous_volume() {
     let accepting = crate::tests::data_safety::accepting(&context, "unmounted:/data");
     deploy(&accepting, shop_as("shop_postgres", &[])).await.unwrap();
     deploy(&context, shop_as("shop_db", &[])).await.unwrap();
+}
+
+#[tokio::test]
+async fn renamed_service_does_not_leave_its_host_directory() {
+    let context = test_context().await;
+    crate::testing::volumes::add_nodes(&context).await;
+    let mounts = ["type=bind,src=/srv/db,target=/data"];
+    deploy(&context, shop_as("shop_db", &mounts)).await.unwrap();
+    let mut node = context.store.view().all::<Node>().next().unwrap().clone();
+    let directory = HostDirectory { service_name: "shop_db".into(), path: "/srv/db".into() };
+    node.host_directories.push(directory);
+    context.store.transact(UnixTime::EPOCH, |tx| tx.update(node.clone())).await.unwrap();
+
+    let error = deploy(&context, shop_as("shop_postgres", &mounts)).await.unwrap_err();
+
+    assert!(error.contains("left-behind:/srv/db"), "{error}");
+    let mut pinned = shop_as("shop_postgres", &mounts);
+    let constraints = vec![format!("node.id=={}", node.id)];
+    web(&mut pinned).task.as_mut().unwrap().placement =
+        Some(Placement { constraints, ..Placement::default() });
+    deploy(&context, pinned).await.unwrap();
 }

@@ -10,11 +10,13 @@ use swarm_api::mount::Sharing;
 use swarm_api::object::Stored;
 use swarm_api::stack::stack_of;
 use swarm_api::time::UnixTime;
-use swarm_api::{Service, Stack, Volume, one_off};
+use swarm_api::{Node, Service, Stack, Volume, one_off};
+use swarm_scheduler::matches_placement;
 
 use super::data::written;
 use super::writers::{may_meet, repository};
 use super::{Change, Data, Effect, EffectKind, may_run};
+use crate::volume::host_directory;
 
 /// Docker's CLI creates the services of a file one by one, within this time.
 const DOCKER_DEPLOYMENT_TIME: Duration = Duration::from_secs(60);
@@ -23,6 +25,8 @@ pub(super) fn find(change: &Change<'_>) -> Vec<Effect> {
     let created = change.services.iter().filter(|(old, _)| old.is_none());
     let mut effects = Vec::new();
     for &(_, service) in created.filter(|(_, service)| is_stack_service(service)) {
+        effects.extend(abandoned_directories(change, service));
+
         let earlier = change.before.all::<Service>();
         for predecessor in earlier.filter(|other| may_precede(change, other, service)) {
             match change.after.get::<Service>(predecessor.id()) {
@@ -96,4 +100,33 @@ fn abandoned_volumes(change: &Change<'_>, predecessor: &Service, service: &Servi
     abandoned
         .map(|volume| Effect::new(service, Data::Anonymous(volume.target().to_owned()), kind()))
         .collect()
+}
+
+/// Finds the host directories of the stack's removed services that the service mounts, although it
+/// could start on a node without them.
+fn abandoned_directories(change: &Change<'_>, service: &Service) -> Vec<Effect> {
+    let nodes = || change.after.all::<Node>();
+    let Some(spec) = service.task_spec().filter(|spec| {
+        host_directory::stays_with_directories(service)
+            && host_directory::find(nodes(), service, spec).is_empty()
+    }) else {
+        return Vec::new();
+    };
+
+    let prefix = format!("{}_", stack_of(service));
+    let mut effects = Vec::new();
+    for node in change.before.all::<Node>() {
+        for directory in &node.host_directories {
+            let (from, data) = (&directory.service_name, Data::directory(&directory.path));
+            if from.starts_with(&prefix)
+                && change.after.by_name::<Service>(from).is_none()
+                && written(service).any(|(_, mounted)| mounted == data)
+                && nodes().any(|other| other.id != node.id && matches_placement(other, spec))
+            {
+                let (from, node) = (from.clone(), node.hostname().to_owned());
+                effects.push(Effect::new(service, data, EffectKind::MayMiss { from, node }));
+            }
+        }
+    }
+    effects
 }
