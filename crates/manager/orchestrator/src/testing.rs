@@ -51,6 +51,14 @@ pub fn seconds(seconds: i64) -> Option<prost_types::Duration> {
 }
 
 impl World {
+    /// Like [`World::new`], for tests whose fake agents report no version. A cluster that records
+    /// one would reject them as too old.
+    pub fn unversioned(nodes: &[&str]) -> World {
+        let world = World::new(nodes);
+        world.edit::<Cluster>("cluster", |cluster| cluster.cluster_version.clear());
+        world
+    }
+
     /// Creates a cluster with an ingress network and the given ready nodes.
     pub fn new(nodes: &[&str]) -> World {
         let world = World {

@@ -79,7 +79,7 @@ fn container_attachment(number: usize, name: &str, network: &str) -> ContainerAt
 
 impl Fixture {
     async fn new() -> Self {
-        let mut world = World::new(&NODES.map(|node| node.0));
+        let mut world = World::unversioned(&NODES.map(|node| node.0));
         for (id, hostname, address) in NODES {
             world.edit::<Node>(id, |node| {
                 node.set_role(if id == MANAGER { NodeRole::Manager } else { NodeRole::Worker });

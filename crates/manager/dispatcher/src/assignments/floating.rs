@@ -93,7 +93,7 @@ mod tests {
 
     #[test]
     fn node_with_a_failed_proxy_yields_only_to_a_better_node() {
-        let world = World::new(&["a", "b", "other-subnet"]);
+        let world = World::unversioned(&["a", "b", "other-subnet"]);
         world.edit::<Cluster>("cluster", |cluster| {
             cluster.spec.get_or_insert_default().floating_addresses = vec![ADDRESS.into()];
         });

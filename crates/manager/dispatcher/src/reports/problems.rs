@@ -67,7 +67,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn heartbeats_alone_leave_a_node_unknown() {
-        let world = World::new(&["n1"]);
+        let world = World::unversioned(&["n1"]);
         let running = start_dispatcher(&world.store);
         let agent = running.open_session("n1").await;
         let first = || running.dispatcher.node_problems(&world.store.view()).problems.remove(0);

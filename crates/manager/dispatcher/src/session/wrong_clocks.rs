@@ -84,7 +84,7 @@ mod tests {
     const WEEK_MS: i64 = 7 * 24 * 3600 * 1000;
 
     fn blamed(skews: [i64; 3]) -> Vec<String> {
-        let world = World::new(&["a", "b", "c"]);
+        let world = World::unversioned(&["a", "b", "c"]);
         for (id, skew) in ["a", "b", "c"].into_iter().zip(skews) {
             world.edit::<Node>(id, |node| node.status.get_or_insert_default().clock_skew_ms = skew);
         }

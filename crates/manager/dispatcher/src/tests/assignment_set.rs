@@ -48,7 +48,7 @@ fn peers_in(shared_changes: Bytes) -> Vec<PeerAssignment> {
 
 /// Runs `web` on node `a` in network `app`, with a secret and a published port. Node `b` is idle.
 fn world_with_web_service() -> World {
-    let mut world = World::new(&["a"]);
+    let mut world = World::unversioned(&["a"]);
     world.create_network("app", |_| {});
     world.create_network("other", |_| {});
     create_secret(&world, "mine");
@@ -122,7 +122,7 @@ fn stopping_task_is_not_ready() {
 
 #[test]
 fn task_on_down_node_is_ready_only_as_the_last_resort() {
-    let mut world = World::new(&["a", "b"]);
+    let mut world = World::unversioned(&["a", "b"]);
     world.create_service("web", 2, |spec| spec.routes = vec![Default::default()]);
     world.converge();
     let ready_nodes = |world: &World| {
@@ -265,7 +265,7 @@ fn endpoints_are_cached_until_changed() {
 
 #[test]
 fn task_change_recomputes_only_its_own_secrets_and_keeps_those_in_use() {
-    let mut world = World::new(&["a"]);
+    let mut world = World::unversioned(&["a"]);
     world.create(Config { id: "conf".into(), ..Default::default() });
     for name in ["web", "db"] {
         create_secret(&world, name);

@@ -24,7 +24,7 @@ fn is_reported(leader: &TestDispatcher, world: &World) -> bool {
 
 #[tokio::test(start_paused = true)]
 async fn new_sessions_and_leaders_are_no_revert() {
-    let world = World::new(&["a"]);
+    let world = World::unversioned(&["a"]);
     let mut seen = None;
 
     for term in 0..2 {
@@ -39,7 +39,7 @@ async fn new_sessions_and_leaders_are_no_revert() {
 
 #[tokio::test(start_paused = true)]
 async fn version_in_assignments_neither_causes_nor_hides_a_report() {
-    let world = World::new(&["a"]);
+    let world = World::unversioned(&["a"]);
     let leader = start_dispatcher(&world.store);
     let register = async |seen_version| {
         let request = SessionRequest { seen_version, ..SessionRequest::default() };
@@ -65,7 +65,7 @@ async fn version_in_assignments_neither_causes_nor_hides_a_report() {
 
 #[tokio::test(start_paused = true)]
 async fn revert_is_reported_until_it_is_acknowledged() {
-    let world = World::new(&["a"]);
+    let world = World::unversioned(&["a"]);
     let leader = start_dispatcher(&world.store);
     let at_snapshot = connect(&leader, None).await.unwrap();
     let lost = StateVersion { index: at_snapshot.index + 1, ..at_snapshot };

@@ -9,7 +9,7 @@ use super::*;
 
 /// Creates a service with a published port and one task on `a`.
 fn world_with_published_port() -> World {
-    let mut world = World::new(&["a"]);
+    let mut world = World::unversioned(&["a"]);
     world.create_service("web", 1, |spec| publish_port(spec, 80, 8080));
     world.converge();
     world.add_node("b");

@@ -28,7 +28,7 @@ async fn keep_alive(leader: &TestDispatcher, agents: &[Agent], seconds: u64) {
 #[tokio::test(start_paused = true)]
 async fn pauses_for_a_limited_time_if_most_nodes_fail() {
     for (failed, expected) in [(1, 0), (2, 0), (3, 3)] {
-        let world = World::new(&NODES);
+        let world = World::unversioned(&NODES);
         let leader = start_dispatcher(&world.store);
         let mut agents = Vec::new();
         for id in NODES {
@@ -57,7 +57,7 @@ async fn pauses_for_a_limited_time_if_most_nodes_fail() {
 #[tokio::test(start_paused = true)]
 async fn silent_nodes_whose_connections_have_closed_still_count_as_failed() {
     for silence in [2.5, 4.5] {
-        let world = World::new(&NODES);
+        let world = World::unversioned(&NODES);
         let leader = start_dispatcher(&world.store);
         let mut agents = Vec::new();
         for id in NODES {
@@ -76,7 +76,7 @@ async fn silent_nodes_whose_connections_have_closed_still_count_as_failed() {
 
 #[tokio::test(start_paused = true)]
 async fn pause_covers_the_nodes_that_are_marked_down_after_their_restart_grace() {
-    let world = World::new(&["a", "b", "c", "d", "e"]);
+    let world = World::unversioned(&["a", "b", "c", "d", "e"]);
     let leader = start_dispatcher(&world.store);
     let _open = leader.open_session("a").await;
     let closing = [leader.open_session("b").await, leader.open_session("c").await];
@@ -90,7 +90,7 @@ async fn pause_covers_the_nodes_that_are_marked_down_after_their_restart_grace()
 
 #[tokio::test(start_paused = true)]
 async fn restarting_nodes_do_not_make_one_failure_a_mass_failure() {
-    let world = World::new(&NODES);
+    let world = World::unversioned(&NODES);
     let leader = start_dispatcher(&world.store);
     let _failed = leader.open_session("a").await;
     for id in &NODES[1..] {
@@ -104,7 +104,7 @@ async fn restarting_nodes_do_not_make_one_failure_a_mass_failure() {
 
 #[tokio::test(start_paused = true)]
 async fn pauses_if_no_node_reaches_a_new_leader() {
-    let world = World::new(&NODES);
+    let world = World::unversioned(&NODES);
     let leader = start_dispatcher(&world.store);
     let agents = [leader.open_session("a").await];
 
@@ -122,7 +122,7 @@ async fn forward_step_of_the_clock_does_not_end_the_pause() {
     let offset = Arc::clone(&step);
     let clock = Clock::with_steps(move || SystemTime::now() + *offset.lock());
 
-    let world = World::new(&NODES);
+    let world = World::unversioned(&NODES);
     let leader = start_dispatcher_with_clock(&world.store, clock);
     let agents = [leader.open_session("a").await];
     keep_alive(&leader, &agents, 16).await;
@@ -136,7 +136,7 @@ async fn forward_step_of_the_clock_does_not_end_the_pause() {
 /// Starts a cluster of 13 nodes that has no congestion yet.
 async fn start_large_cluster() -> (World, TestDispatcher, Vec<Agent>) {
     let names: Vec<String> = (0..13).map(|number| format!("n{number}")).collect();
-    let world = World::new(&names.iter().map(String::as_str).collect::<Vec<_>>());
+    let world = World::unversioned(&names.iter().map(String::as_str).collect::<Vec<_>>());
     let leader = start_dispatcher(&world.store);
     let mut agents = Vec::new();
     for name in &names {
@@ -189,7 +189,7 @@ async fn late_heartbeats_do_not_make_one_failure_a_mass_failure() {
 
 #[tokio::test(start_paused = true)]
 async fn node_is_not_marked_down_while_it_waits_for_its_first_message() {
-    let world = World::new(&["a"]);
+    let world = World::unversioned(&["a"]);
     let leader = start_dispatcher(&world.store);
 
     // The first message needs the cache, for which the streams of all nodes queue.

@@ -49,7 +49,7 @@ impl Subscriber {
 }
 
 fn world_with_replicas(replicas: u64) -> World {
-    let mut world = World::new(&NODES);
+    let mut world = World::unversioned(&NODES);
     world.create_network("app", |_| {});
     world.create_service("web", replicas, |spec| on_network(spec, "app"));
     world.converge();
@@ -58,7 +58,7 @@ fn world_with_replicas(replicas: u64) -> World {
 
 /// Returns the bytes of backends that a node receives while one of `replicas` tasks is replaced.
 async fn bytes_per_replacement(replicas: u64) -> usize {
-    let mut world = World::new(&NODES);
+    let mut world = World::unversioned(&NODES);
     world.create_network("app", |_| {});
     world.create_service("web", replicas, |spec| {
         on_network(spec, "app");
@@ -106,7 +106,7 @@ fn nodes_share_the_encoding_of_a_change() {
 
 #[tokio::test(start_paused = true)]
 async fn node_that_joins_a_network_is_announced_only_on_that_network() {
-    let mut world = World::new(&NODES);
+    let mut world = World::unversioned(&NODES);
     world.create_network("app", |_| {});
     world.create_service("web", 1, |spec| on_network(spec, "app"));
     world.converge();
@@ -200,7 +200,7 @@ fn large_update_is_sent_in_small_messages() {
 #[tokio::test(start_paused = true)]
 async fn burst_of_changes_for_many_nodes_is_sent_in_few_rounds() {
     let names: Vec<String> = (0..100).map(|number| format!("n{number}")).collect();
-    let mut world = World::new(&names.iter().map(String::as_str).collect::<Vec<_>>());
+    let mut world = World::unversioned(&names.iter().map(String::as_str).collect::<Vec<_>>());
     world.run_passes();
 
     let leader = start_dispatcher(&world.store);

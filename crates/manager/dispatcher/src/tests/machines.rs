@@ -61,7 +61,7 @@ fn assert_clone(result: Result<Agent, Status>) {
 async fn running_node_keeps_its_session() {
     let with_memory = Host { source: COPY.source, ..ORIGINAL };
     for clone in [COPY, with_memory] {
-        let world = World::new(&["a"]);
+        let world = World::unversioned(&["a"]);
         let leader = start_dispatcher(&world.store);
         let original = register(&leader, ORIGINAL).await.unwrap();
 
@@ -81,7 +81,7 @@ async fn running_node_keeps_its_session() {
 
 #[tokio::test(start_paused = true)]
 async fn delayed_request_is_neither_a_revert_nor_evidence_of_a_clone() {
-    let world = World::new(&["a"]);
+    let world = World::unversioned(&["a"]);
     let leader = start_dispatcher(&world.store);
     let agent = register(&leader, ORIGINAL).await.unwrap();
     report_stamp(&leader, &agent, 11).await;
@@ -101,7 +101,7 @@ async fn delayed_request_is_neither_a_revert_nor_evidence_of_a_clone() {
 
 #[tokio::test(start_paused = true)]
 async fn new_leader_rejects_older_copy_of_absent_node() {
-    let world = World::new(&["a"]);
+    let world = World::unversioned(&["a"]);
     let leader = start_dispatcher(&world.store);
     let original = register(&leader, ORIGINAL).await.unwrap();
     report_stamp(&leader, &original, 11).await;
@@ -117,7 +117,7 @@ async fn accepts_restart_reboot_and_new_path() {
     let renumbered = Host { boot_id: ORIGINAL.boot_id, ..COPY };
     let rerouted = Host { source: COPY.source, ..ORIGINAL };
     for host in [ORIGINAL, REBOOTED, renumbered, rerouted] {
-        let world = World::new(&["a"]);
+        let world = World::unversioned(&["a"]);
         let leader = start_dispatcher(&world.store);
         let _previous = register(&leader, ORIGINAL).await.unwrap();
         sleep_secs(2.0).await;
@@ -130,7 +130,7 @@ async fn accepts_restart_reboot_and_new_path() {
 
 #[tokio::test(start_paused = true)]
 async fn moved_node_waits_for_its_lease_if_the_next_leader_is_ahead() {
-    let mut world = World::new(&["a"]);
+    let mut world = World::unversioned(&["a"]);
     world.create_service("db", 1, |spec| task_template(spec).singleton = true);
     world.converge();
     register(&start_dispatcher(&world.store), ORIGINAL).await.unwrap();
@@ -148,7 +148,7 @@ async fn moved_node_waits_for_its_lease_if_the_next_leader_is_ahead() {
 
 #[tokio::test(start_paused = true)]
 async fn moved_node_waits_for_its_lease() {
-    let mut world = World::new(&["a"]);
+    let mut world = World::unversioned(&["a"]);
     world.create_service("db", 1, |spec| task_template(spec).singleton = true);
     world.converge();
     let leader = start_dispatcher(&world.store);
@@ -163,7 +163,7 @@ async fn moved_node_waits_for_its_lease() {
 #[tokio::test(start_paused = true)]
 async fn reverted_disk_takes_volumes_out_of_use() {
     for (stamp, is_reverted) in [(12, false), (11, true), (0, true)] {
-        let mut world = World::new(&["a"]);
+        let mut world = World::unversioned(&["a"]);
         world.create_service("db", 1, with_volume);
         world.converge();
         let volume = |world: &World| world.store.view().all::<Volume>().next().cloned().unwrap();
@@ -184,7 +184,7 @@ async fn reverted_disk_takes_volumes_out_of_use() {
 
 #[tokio::test(start_paused = true)]
 async fn registrations_of_one_node_do_not_delay_another() {
-    let world = World::new(&["a", "b"]);
+    let world = World::unversioned(&["a", "b"]);
     let leader = start_dispatcher(&world.store);
     let _original = register(&leader, ORIGINAL).await.unwrap();
 

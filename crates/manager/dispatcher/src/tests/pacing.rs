@@ -27,7 +27,7 @@ struct Rollout {
 impl Rollout {
     async fn new() -> Self {
         let names: Vec<String> = (0..NODES).map(|number| format!("n{number}")).collect();
-        let mut world = World::new(&names.iter().map(String::as_str).collect::<Vec<_>>());
+        let mut world = World::unversioned(&names.iter().map(String::as_str).collect::<Vec<_>>());
         world.create_network("app", |_| {});
         world.create_service("web", TASKS as _, |spec| on_network(spec, "app"));
         world.run_passes();

@@ -30,7 +30,7 @@ fn start_supervised(world: &World, dispatcher_clock: Clock, statuses: &Statuses)
 
 #[tokio::test(start_paused = true)]
 async fn repeated_panics_are_reported_and_mark_no_node_down() {
-    let mut world = World::new(&["a"]);
+    let mut world = World::unversioned(&["a"]);
     world.create_service("web", 1, |_| {});
     world.run_passes();
     let task = world.tasks("web").remove(0);
@@ -66,7 +66,7 @@ async fn repeated_panics_are_reported_and_mark_no_node_down() {
 
 #[tokio::test(start_paused = true)]
 async fn queued_report_fails_when_the_term_ends() {
-    let mut world = World::new(&["a"]);
+    let mut world = World::unversioned(&["a"]);
     world.create_service("web", 1, |_| {});
     world.run_passes();
     let task = world.tasks("web").remove(0);

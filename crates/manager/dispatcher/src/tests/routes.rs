@@ -40,7 +40,7 @@ fn assigned(cache: &mut HttpCache, world: &World, node: &str) -> Option<HttpServ
 
 #[test]
 fn only_selected_nodes_receive_routes_and_only_while_one_exists() {
-    let (world, mut cache) = (World::new(&["edge", "other"]), HttpCache::default());
+    let (world, mut cache) = (World::unversioned(&["edge", "other"]), HttpCache::default());
     world.create_service("web", 1, |_| {});
     assert_eq!(assigned(&mut cache, &world, "edge"), None);
     world.update_service("web", |spec| spec.routes = vec![HttpRoute::default()]);
@@ -61,7 +61,7 @@ fn only_selected_nodes_receive_routes_and_only_while_one_exists() {
 
 #[test]
 fn excluded_node_receives_no_key_or_password_hash_of_a_domain() {
-    let (world, mut cache) = (World::new(&["edge", "other"]), HttpCache::default());
+    let (world, mut cache) = (World::unversioned(&["edge", "other"]), HttpCache::default());
     let basic_auth = Some(HttpBasicAuth { users: vec!["a:hash".into()], ..Default::default() });
     let middleware = Some(HttpMiddleware { basic_auth, ..HttpMiddleware::default() });
     let bank = HttpRoute { host: "www.bank.test".into(), middleware, ..HttpRoute::default() };
@@ -101,7 +101,7 @@ fn excluded_node_receives_no_key_or_password_hash_of_a_domain() {
 
 #[test]
 fn only_changed_certificates_are_recomputed() {
-    let (world, mut cache) = (World::new(&["a"]), HttpCache::default());
+    let (world, mut cache) = (World::unversioned(&["a"]), HttpCache::default());
     world.create_service("web", 1, |spec| spec.routes = vec![HttpRoute::default()]);
     for id in ["changed", "other"] {
         let (annotations, current) = (annotations(id), Some(IssuedCertificate::default()));
@@ -120,7 +120,7 @@ fn only_changed_certificates_are_recomputed() {
 
 #[test]
 fn backends_exclude_stopping_tasks_and_nodes_that_are_down() {
-    let (mut world, mut cache) = (World::new(&["a", "b", "c"]), HttpCache::default());
+    let (mut world, mut cache) = (World::unversioned(&["a", "b", "c"]), HttpCache::default());
     world.create_service("web", 3, |spec| spec.routes = vec![HttpRoute::default()]);
     world.converge();
     let mut backend_count = || assigned(&mut cache, &world, "a").unwrap().backends.len();
@@ -136,7 +136,7 @@ fn backends_exclude_stopping_tasks_and_nodes_that_are_down() {
 
 #[test]
 fn unready_task_with_an_open_port_serves_only_without_a_ready_task() {
-    let (mut world, mut cache) = (World::new(&["a"]), HttpCache::default());
+    let (mut world, mut cache) = (World::unversioned(&["a"]), HttpCache::default());
     world.create_service("web", 3, |spec| spec.routes = vec![HttpRoute::default()]);
     world.converge();
     let ids: Vec<String> = world.tasks("web").into_iter().map(|task| task.id).collect();
@@ -168,7 +168,7 @@ fn unready_task_with_an_open_port_serves_only_without_a_ready_task() {
 
 #[test]
 fn users_follow_their_secret() {
-    let (world, mut cache) = (World::new(&["a"]), HttpCache::default());
+    let (world, mut cache) = (World::unversioned(&["a"]), HttpCache::default());
     let basic_auth = Some(HttpBasicAuth { secret: "users".into(), ..HttpBasicAuth::default() });
     let middleware = Some(HttpMiddleware { basic_auth, ..HttpMiddleware::default() });
     let route = HttpRoute { middleware, ..HttpRoute::default() };
@@ -199,7 +199,7 @@ fn replaced_tasks_keep_the_previous_port_of_a_route() {
             };
             ["a.test", "b.test"].into_iter().zip(ports).map(route).collect()
         };
-        let mut world = World::new(&["a"]);
+        let mut world = World::unversioned(&["a"]);
         world.create_service("web", 1, |spec| spec.routes = routes(old));
         world.converge();
         world.update_service("web", |spec| {

@@ -13,7 +13,7 @@ mod conflicts;
 
 #[tokio::test(start_paused = true)]
 async fn registration_returns_cluster_information() {
-    let world = World::new(&["a", "m"]);
+    let world = World::unversioned(&["a", "m"]);
     world.set_node_state("a", NodeState::NodeUnknown);
     world.edit::<Node>("m", |n| {
         let addr = "10.1.1.1:2377".to_owned();
@@ -50,7 +50,7 @@ async fn registration_returns_cluster_information() {
 
 #[tokio::test(start_paused = true)]
 async fn idle_streams_retain_no_view() {
-    let world = World::new(&["a"]);
+    let world = World::unversioned(&["a"]);
     let leader = start_dispatcher(&world.store);
     let mut agent = leader.open_session("a").await;
     let mut assignments = leader.assignments(&agent).await;
@@ -69,7 +69,7 @@ async fn idle_streams_retain_no_view() {
 
 #[tokio::test(start_paused = true)]
 async fn registration_waits_for_a_permit_and_releases_it() {
-    let world = World::new(&["a"]);
+    let world = World::unversioned(&["a"]);
     let leader = start_dispatcher(&world.store);
     let shared = &leader.dispatcher.shared;
     let limit = u32::try_from(MAX_CONCURRENT_REGISTRATIONS).unwrap();
@@ -84,7 +84,7 @@ async fn registration_waits_for_a_permit_and_releases_it() {
 
 #[tokio::test(start_paused = true)]
 async fn rejects_unknown_and_removed_nodes() {
-    let world = World::new(&["a"]);
+    let world = World::unversioned(&["a"]);
     world.edit::<Cluster>("cluster", |c| {
         c.removed_nodes.push(RemovedNode { node_id: "a".into(), ..Default::default() });
     });
@@ -101,7 +101,7 @@ async fn rejects_unknown_and_removed_nodes() {
 
 #[tokio::test(start_paused = true)]
 async fn removed_node_receives_removal_error() {
-    let world = World::new(&["a"]);
+    let world = World::unversioned(&["a"]);
     let leader = start_dispatcher(&world.store);
     let mut agent = leader.open_session("a").await;
     world.remove::<Node>("a");
@@ -113,7 +113,7 @@ async fn removed_node_receives_removal_error() {
 
 #[tokio::test(start_paused = true)]
 async fn reregistration_closes_old_session_without_writes() {
-    let mut world = World::new(&["a"]);
+    let mut world = World::unversioned(&["a"]);
     world.run_passes();
     let leader = start_dispatcher(&world.store);
     let mut old = leader.open_session("a").await;
@@ -128,7 +128,7 @@ async fn reregistration_closes_old_session_without_writes() {
 
 #[tokio::test(start_paused = true)]
 async fn node_is_down_after_four_missed_heartbeats() {
-    let world = World::new(&["a"]);
+    let world = World::unversioned(&["a"]);
     let leader = start_dispatcher(&world.store);
     let agent = leader.open_session("a").await;
     for _ in 0..10 {
@@ -147,7 +147,7 @@ async fn node_is_down_after_four_missed_heartbeats() {
 
 #[tokio::test(start_paused = true)]
 async fn session_opens_before_node_is_marked_ready() {
-    let world = World::new(&["a"]);
+    let world = World::unversioned(&["a"]);
     world.set_node_state("a", NodeState::NodeDown);
     let dispatcher_cell: Arc<OnceLock<Dispatcher>> = Arc::default();
     let had_session: Arc<Mutex<Vec<bool>>> = Arc::default();
@@ -181,7 +181,7 @@ async fn session_opens_before_node_is_marked_ready() {
 
 #[tokio::test(start_paused = true)]
 async fn only_the_first_session_of_a_daemon_records_its_start() {
-    let world = World::new(&["a"]);
+    let world = World::unversioned(&["a"]);
     let leader = start_dispatcher(&world.store);
     let started_at = || world.get_node("a").status.unwrap().daemon_started_at;
 
@@ -195,7 +195,7 @@ async fn only_the_first_session_of_a_daemon_records_its_start() {
 
 #[tokio::test(start_paused = true)]
 async fn heartbeat_restores_ready_state() {
-    let mut world = World::new(&["a"]);
+    let mut world = World::unversioned(&["a"]);
     world.run_passes();
     let leader = start_dispatcher(&world.store);
     let agent = leader.open_session("a").await;
@@ -218,7 +218,7 @@ async fn heartbeat_restores_ready_state() {
 
 #[tokio::test(start_paused = true)]
 async fn new_leader_grants_discovery_grace_period() {
-    let world = World::new(&["a", "b"]);
+    let world = World::unversioned(&["a", "b"]);
     let _term = start_dispatcher(&world.store);
 
     // All nodes are missing, which adds the time for a handover.
@@ -242,7 +242,7 @@ async fn new_leader_grants_discovery_grace_period() {
 
 #[tokio::test(start_paused = true)]
 async fn restart_grace_applies_across_leader_change() {
-    let world = World::new(&["a"]);
+    let world = World::unversioned(&["a"]);
     let leader = start_dispatcher(&world.store);
     let agent = leader.open_session("a").await;
     drop(agent);
@@ -269,7 +269,7 @@ async fn restart_grace_applies_across_leader_change() {
 
 #[tokio::test(start_paused = true)]
 async fn streams_close_when_leadership_is_lost() {
-    let world = World::new(&["a"]);
+    let world = World::unversioned(&["a"]);
     let leader = start_dispatcher(&world.store);
     let mut agent = leader.open_session("a").await;
     let mut assignments = leader.assignments(&agent).await;
@@ -282,7 +282,7 @@ async fn streams_close_when_leadership_is_lost() {
 
 #[tokio::test(start_paused = true)]
 async fn stuck_agent_does_not_block_shutdown() {
-    let world = World::new(&["a", "m"]);
+    let world = World::unversioned(&["a", "m"]);
     let leadership_lost = CancellationToken::new();
     let dispatcher = Dispatcher::with_managers(
         world.store.clone(),
@@ -308,7 +308,7 @@ async fn stuck_agent_does_not_block_shutdown() {
 
 #[tokio::test(start_paused = true)]
 async fn only_heartbeats_of_voters_outvote_the_clock_of_the_leader() {
-    let world = World::new(&["m1", "m2", "m3", "w1", "w2"]);
+    let world = World::unversioned(&["m1", "m2", "m3", "w1", "w2"]);
     let leader = start_dispatcher(&world.store);
     let voters = ["m1", "m2", "m3"].map(|id| world.get_node(id).id);
     let voters = voters.map(swarm_api::id::IdBuf::new);
@@ -332,7 +332,7 @@ async fn only_heartbeats_of_voters_outvote_the_clock_of_the_leader() {
 
 #[tokio::test(start_paused = true)]
 async fn heartbeats_write_only_changed_certificates_and_skew() {
-    let world = World::new(&["a"]);
+    let world = World::unversioned(&["a"]);
     let leader = start_dispatcher(&world.store);
     let request = request_from("a", SessionRequest::default());
     let mut messages = leader.dispatcher.session(request).await.unwrap().into_inner();
@@ -369,7 +369,7 @@ async fn heartbeats_write_only_changed_certificates_and_skew() {
 
 #[tokio::test(start_paused = true)]
 async fn heartbeat_updates_host_routes_and_mtu() {
-    let world = World::new(&["a"]);
+    let world = World::unversioned(&["a"]);
     let leader = start_dispatcher(&world.store);
     let description = NodeDescription {
         hostname: "a".into(),
@@ -404,7 +404,7 @@ async fn heartbeat_updates_host_routes_and_mtu() {
 
 #[tokio::test(start_paused = true)]
 async fn singleton_lease_shortens_heartbeat_period() {
-    let mut world = World::new(&["a", "b"]);
+    let mut world = World::unversioned(&["a", "b"]);
     world.create_service("db", 1, |s| s.task.as_mut().unwrap().singleton = true);
     world.converge();
     world.edit::<Cluster>("cluster", |c| {
@@ -425,7 +425,7 @@ async fn singleton_lease_shortens_heartbeat_period() {
 
 #[tokio::test(start_paused = true)]
 async fn upgraded_node_is_not_down_before_the_restart_deadline() {
-    let world = World::new(&["a", "b"]);
+    let world = World::unversioned(&["a", "b"]);
     let upgrade = swarm_api::ClusterUpgrade {
         installs: vec![swarm_api::NodeInstall { node_id: "a".into(), ..Default::default() }],
         restart_deadline: Some((world.now + Duration::from_secs(100)).into()),

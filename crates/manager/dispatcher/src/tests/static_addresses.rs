@@ -12,7 +12,7 @@ fn routed_tasks(world: &World) -> Vec<String> {
 
 #[test]
 fn route_follows_updates_and_node_failures() {
-    let mut world = World::new(&["a", "b"]);
+    let mut world = World::unversioned(&["a", "b"]);
     world.create_network("net", |spec| {
         spec.ipam = vec![IpamConfig { subnet: "10.9.0.0/24".into(), ..IpamConfig::default() }];
     });

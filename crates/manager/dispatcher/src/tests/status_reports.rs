@@ -15,7 +15,7 @@ fn get_task(world: &World, id: &str) -> Task {
 
 /// Creates two nodes with one task each.
 fn world_with_two_tasks() -> World {
-    let mut world = World::new(&["a", "b"]);
+    let mut world = World::unversioned(&["a", "b"]);
     world.create_service("web", 2, |_| {});
     world.run_passes();
     world
@@ -71,7 +71,7 @@ async fn rejects_status_for_foreign_tasks() {
 
 #[tokio::test(start_paused = true)]
 async fn truncates_oversized_status_fields() {
-    let mut world = World::new(&["a"]);
+    let mut world = World::unversioned(&["a"]);
     world.create_service("web", 2, |_| {});
     world.run_passes();
     let leader = start_dispatcher(&world.store);
@@ -145,7 +145,7 @@ async fn idle_leader_commits_report_without_a_timer() {
 
 #[tokio::test(start_paused = true)]
 async fn splits_large_report_across_commits() {
-    let mut world = World::new(&["a"]);
+    let mut world = World::unversioned(&["a"]);
     let text = "x".repeat(16 << 10);
     world.create_service("web", 300, |s| {
         let container = swarm_orchestrator::testing::task_template(s).container.as_mut().unwrap();
@@ -165,7 +165,7 @@ async fn splits_large_report_across_commits() {
 
 #[tokio::test(start_paused = true)]
 async fn flood_of_one_node_does_not_delay_the_reports_of_another() {
-    let mut world = World::new(&["a", "b"]);
+    let mut world = World::unversioned(&["a", "b"]);
     world.create_service("web", 2, |s| {
         let container = swarm_orchestrator::testing::task_template(s).container.as_mut().unwrap();
         container.labels.insert("long".into(), "x".repeat(64 << 10));
@@ -208,7 +208,7 @@ async fn rejects_report_from_stale_session() {
 
 #[tokio::test(start_paused = true)]
 async fn node_reports_address_once_and_only_in_per_node_network() {
-    let mut world = World::new(&["a"]);
+    let mut world = World::unversioned(&["a"]);
     world.create_network("app", |_| {});
     world.create_network("lan", |s| (s.driver, s.config_from) = ("macvlan".into(), "base".into()));
     world.create_service("web", 1, |spec| {
@@ -236,7 +236,7 @@ async fn node_reports_address_once_and_only_in_per_node_network() {
 
 #[tokio::test(start_paused = true)]
 async fn node_cannot_grow_a_task_by_repeating_its_network() {
-    let mut world = World::new(&["a"]);
+    let mut world = World::unversioned(&["a"]);
     world.create_network("app", |_| {});
     world.create_service("web", 1, |spec| on_network(spec, "app"));
     world.run_passes();

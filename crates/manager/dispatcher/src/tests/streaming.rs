@@ -184,7 +184,7 @@ async fn next_message(
 
 #[tokio::test(start_paused = true)]
 async fn sends_complete_set_then_incremental_updates() {
-    let mut world = World::new(&["a", "b"]);
+    let mut world = World::unversioned(&["a", "b"]);
     world.run_passes();
     let leader = start_dispatcher(&world.store);
     let agent = leader.open_session("a").await;
@@ -210,7 +210,7 @@ async fn sends_complete_set_then_incremental_updates() {
 
 #[tokio::test(start_paused = true)]
 async fn status_reports_are_not_echoed_to_agent() {
-    let mut world = World::new(&["a"]);
+    let mut world = World::unversioned(&["a"]);
     world.create_service("web", 1, |_| {});
     world.run_passes();
     let leader = start_dispatcher(&world.store);
@@ -224,7 +224,7 @@ async fn status_reports_are_not_echoed_to_agent() {
 
 #[tokio::test(start_paused = true)]
 async fn node_receives_no_updates_for_unrelated_networks() {
-    let mut world = World::new(&["a"]);
+    let mut world = World::unversioned(&["a"]);
     world.create_network("app", |_| {});
     world.create_service("web", 1, |s| on_network(s, "app"));
     world.run_passes();
@@ -244,7 +244,7 @@ async fn node_receives_no_updates_for_unrelated_networks() {
 
 #[tokio::test(start_paused = true)]
 async fn network_policy_reaches_every_node_and_is_lifted_only_explicitly() {
-    let mut world = World::new(&["a"]);
+    let mut world = World::unversioned(&["a"]);
     world.create_service("db", 1, |_| {});
     world.converge();
     world.add_node("b");
@@ -290,7 +290,7 @@ async fn network_policy_reaches_every_node_and_is_lifted_only_explicitly() {
 async fn port_handovers_reach_a_node_without_tasks() {
     use swarm_api::PortHandover::{Overriding, Withheld};
 
-    let world = World::new(&["a"]);
+    let world = World::unversioned(&["a"]);
     let leader = start_dispatcher(&world.store);
     let agent = leader.open_session("a").await;
     let mut stream = leader.assignments(&agent).await;
@@ -316,7 +316,7 @@ async fn port_handovers_reach_a_node_without_tasks() {
 
 #[tokio::test(start_paused = true)]
 async fn slow_agent_converges_with_fewer_messages() {
-    let mut world = World::new(&["a"]);
+    let mut world = World::unversioned(&["a"]);
     world.create_network("app", |_| {});
     world.run_passes();
     let leader = start_dispatcher(&world.store);
@@ -419,7 +419,7 @@ proptest! {
     #![proptest_config(config_with_cases(32))]
     #[test]
     fn incremental_updates_match_complete_set(events in random_events(), is_routed: bool) {
-        let mut world = World::new(&NODES);
+        let mut world = World::unversioned(&NODES);
         world.create_network("app", |_| {});
         world.create_service("web", 3, |s| {
             on_network(s, "app");

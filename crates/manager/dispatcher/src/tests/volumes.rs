@@ -15,7 +15,7 @@ use crate::assignments::{Scope, assignments_in_scope};
 
 /// Returns a cluster in which node `b` restores a backup of `old` into volume `data` on node `a`.
 fn world() -> World {
-    let world = World::new(&["a", "b", "c"]);
+    let world = World::unversioned(&["a", "b", "c"]);
     world.edit::<Cluster>("cluster", |cluster| {
         cluster.backup_targets = vec![BackupTarget { name: "s3".into(), ..Default::default() }];
         let credentials = BackupCredentials { password: "secret".into(), ..Default::default() };

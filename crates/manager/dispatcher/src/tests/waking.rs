@@ -19,7 +19,7 @@ impl TestDispatcher {
 
 #[tokio::test(start_paused = true)]
 async fn only_proxy_nodes_wake_and_only_sleeping_services() {
-    let world = World::new(&["proxy", "other"]);
+    let world = World::unversioned(&["proxy", "other"]);
     let cluster_id = world.store.view().cluster().unwrap().id.clone();
     world.edit::<swarm_api::Cluster>(&cluster_id, |cluster| {
         let settings = cluster.spec.get_or_insert_default().http.get_or_insert_default();
@@ -40,7 +40,7 @@ async fn only_proxy_nodes_wake_and_only_sleeping_services() {
 
 #[tokio::test(start_paused = true)]
 async fn limits_the_rate_of_writes() {
-    let world = World::new(&["a"]);
+    let world = World::unversioned(&["a"]);
     let leader = start_dispatcher(&world.store);
     let agent = leader.open_session("a").await;
     let mut result = Ok(());

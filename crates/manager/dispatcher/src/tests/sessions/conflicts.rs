@@ -29,7 +29,7 @@ fn node_description(hostname: &str, data_path_addr: &str) -> NodeDescription {
 
 #[tokio::test(start_paused = true)]
 async fn rejects_address_of_another_live_node() {
-    let world = World::new(&["w1", "w2"]);
+    let world = World::unversioned(&["w1", "w2"]);
     let leader = start_dispatcher(&world.store);
     let _w1 =
         register(&leader, "w1", "10.0.0.1", node_description("w1", "10.0.0.1")).await.unwrap();
@@ -54,7 +54,7 @@ async fn rejects_address_of_another_live_node() {
 
 #[tokio::test(start_paused = true)]
 async fn local_addresses_are_unique_only_within_a_site() {
-    let world = World::new(&["w1", "w2", "w3", "w4"]);
+    let world = World::unversioned(&["w1", "w2", "w3", "w4"]);
     let leader = start_dispatcher(&world.store);
     let at_home = |hostname| with_separate_data_path(hostname, "10.0.0.1", "10.0.0.1");
 
@@ -74,7 +74,7 @@ async fn local_addresses_are_unique_only_within_a_site() {
 
 #[tokio::test(start_paused = true)]
 async fn worker_has_only_the_address_from_which_it_connects() {
-    let world = World::new(&["w1"]);
+    let world = World::unversioned(&["w1"]);
     let leader = start_dispatcher(&world.store);
 
     // Each of these makes the source look like a local address, and so hides it as an observed one.
@@ -94,7 +94,7 @@ async fn worker_has_only_the_address_from_which_it_connects() {
 
 #[tokio::test(start_paused = true)]
 async fn dual_stack_worker_keeps_its_address_while_it_has_it() {
-    let world = World::new(&["w1"]);
+    let world = World::unversioned(&["w1"]);
     let leader = start_dispatcher(&world.store);
 
     for (remote, local, expected) in [
@@ -111,7 +111,7 @@ async fn dual_stack_worker_keeps_its_address_while_it_has_it() {
 
 #[tokio::test(start_paused = true)]
 async fn address_owner_evicts_false_claimant() {
-    let world = World::new(&["w1", "w2"]);
+    let world = World::unversioned(&["w1", "w2"]);
     let leader = start_dispatcher(&world.store);
     let _w2 =
         register(&leader, "w2", "10.0.0.2", with_separate_data_path("w2", "10.0.0.2", "10.0.0.1"))
@@ -134,7 +134,7 @@ async fn address_owner_evicts_false_claimant() {
 
 #[tokio::test(start_paused = true)]
 async fn owner_of_public_address_evicts_false_claimant() {
-    let world = World::new(&["w1", "w2"]);
+    let world = World::unversioned(&["w1", "w2"]);
     let leader = start_dispatcher(&world.store);
     let in_cloud = |hostname| NodeDescription {
         public_addr: "192.0.2.1".into(),
@@ -150,7 +150,7 @@ async fn owner_of_public_address_evicts_false_claimant() {
 
 #[tokio::test(start_paused = true)]
 async fn rejoined_host_replaces_disconnected_node() {
-    let world = World::new(&["old", "new"]);
+    let world = World::unversioned(&["old", "new"]);
     let leader = start_dispatcher(&world.store);
     let old =
         register(&leader, "old", "10.0.0.1", node_description("w1", "10.0.0.1")).await.unwrap();
@@ -167,7 +167,7 @@ async fn rejoined_host_replaces_disconnected_node() {
 
 #[tokio::test(start_paused = true)]
 async fn hostname_belongs_to_first_claimant() {
-    let world = World::new(&["w1", "w2", "w3"]);
+    let world = World::unversioned(&["w1", "w2", "w3"]);
     let leader = start_dispatcher(&world.store);
     let has_conflict = |id: &str| world.get_node(id).status.unwrap().hostname_conflict;
     let _w1 = register(&leader, "w1", "10.0.0.1", node_description("w1", "")).await.unwrap();
@@ -193,7 +193,7 @@ fn with_separate_data_path(hostname: &str, listen: &str, data_path_addr: &str) -
 
 #[tokio::test(start_paused = true)]
 async fn address_is_reserved_during_host_restart() {
-    let world = World::new(&["w1", "w2", "new"]);
+    let world = World::unversioned(&["w1", "w2", "new"]);
     let leader = start_dispatcher(&world.store);
     let original = || with_separate_data_path("w1", "10.0.0.1", "10.9.0.1");
     let other = || with_separate_data_path("w2", "10.0.0.2", "10.9.0.1");
@@ -216,7 +216,7 @@ async fn address_is_reserved_during_host_restart() {
 
 #[tokio::test(start_paused = true)]
 async fn rejoined_host_reclaims_hostname() {
-    let world = World::new(&["old", "clone", "new"]);
+    let world = World::unversioned(&["old", "clone", "new"]);
     let leader = start_dispatcher(&world.store);
     let has_conflict = |id: &str| world.get_node(id).has_hostname_conflict();
     let old =
@@ -236,7 +236,7 @@ async fn rejoined_host_reclaims_hostname() {
 
 #[tokio::test(start_paused = true)]
 async fn renamed_node_does_not_inherit_hostname() {
-    let world = World::new(&["w1", "w2"]);
+    let world = World::unversioned(&["w1", "w2"]);
     world.edit::<Node>("w2", |node| node.join_hostname = "w2".into());
     world.edit::<Cluster>("cluster", |cluster| {
         let hostname = "gone".to_owned();
@@ -260,7 +260,7 @@ async fn renamed_node_does_not_inherit_hostname() {
 
 #[tokio::test(start_paused = true)]
 async fn lookalike_hostnames_are_conflicts() {
-    let world = World::new(&["w1", "w2"]);
+    let world = World::unversioned(&["w1", "w2"]);
     let leader = start_dispatcher(&world.store);
     let _w1 = register(&leader, "w1", "10.0.0.1", node_description("host-1", "")).await.unwrap();
     for lookalike in ["host-1 ", "host-1.", "host-1\u{2063}", "w1"] {
@@ -275,7 +275,7 @@ async fn lookalike_hostnames_are_conflicts() {
 
 #[tokio::test(start_paused = true)]
 async fn rejects_duplicate_key_unless_same_host() {
-    let world = World::new(&["w1", "w2", "new"]);
+    let world = World::unversioned(&["w1", "w2", "new"]);
     let leader = start_dispatcher(&world.store);
     let tunnel_keys = vec![TunnelKey { public_key: vec![7; 32], epoch: 1 }];
     let description_with_keys = |hostname, addr| {
@@ -319,7 +319,7 @@ fn local_host(hostname: &str, address: &str) -> NodeDescription {
 /// Returns nodes that have joined with the given hostnames, by ID.
 fn world_with_joined_nodes(nodes: &[(&str, &str)]) -> World {
     let ids: Vec<&str> = nodes.iter().map(|(id, _)| *id).collect();
-    let world = World::new(&ids);
+    let world = World::unversioned(&ids);
     for (id, hostname) in nodes {
         world.edit::<Node>(id, |node| node.join_hostname = (*hostname).into());
     }
@@ -373,7 +373,7 @@ async fn member_that_gets_the_address_of_a_down_node_does_not_get_its_hostname()
 
 #[tokio::test(start_paused = true)]
 async fn member_of_a_site_cannot_evict_a_node_that_connects_from_its_local_address() {
-    let world = World::new(&["victim", "attacker"]);
+    let world = World::unversioned(&["victim", "attacker"]);
     let leader = start_dispatcher(&world.store);
     let in_site = |hostname| NodeDescription {
         public_addr: ROUTER.into(),
@@ -425,7 +425,7 @@ async fn hosts_of_a_site_can_exchange_their_addresses() {
 
 #[tokio::test(start_paused = true)]
 async fn new_name_of_a_node_without_a_join_hostname_is_not_verified() {
-    let world = World::new(&["w1"]);
+    let world = World::unversioned(&["w1"]);
     let leader = start_dispatcher(&world.store);
     for hostname in ["w1", "bank.example.com"] {
         drop(register(&leader, "w1", "10.0.0.1", local_host(hostname, "10.0.0.1")).await.unwrap());
