@@ -6,6 +6,9 @@ use std::net::IpAddr;
 
 use serde_json::{Map, Value};
 
+/// The label with which a scenario lets replicas share a volume. It means nothing to Docker.
+const ACCEPT_LABEL: &str = "swarm.accept";
+
 /// Replaces each value with its type. The elements of an array are merged into a single shape.
 pub fn shape(value: &Value) -> Value {
     match value {
@@ -18,7 +21,8 @@ pub fn shape(value: &Value) -> Value {
             Value::Array(merged.into_iter().collect())
         }
         Value::Object(fields) => {
-            let fields = fields.iter().map(|(key, value)| (normalize_key(key), shape(value)));
+            let fields = fields.iter().filter(|(key, _)| *key != ACCEPT_LABEL);
+            let fields = fields.map(|(key, value)| (normalize_key(key), shape(value)));
             Value::Object(fields.collect::<Map<_, _>>())
         }
     }
