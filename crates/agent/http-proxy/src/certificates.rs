@@ -103,9 +103,11 @@ impl CertificateLoader {
         let ticketer = provider::Ticketer::new()?;
         let mut loader = Self { provider, ticketer, loaded: HashMap::new(), self_signed: None };
 
-        let generated = rcgen::generate_simple_self_signed([SELF_SIGNED_NAME.to_owned()])?;
-        let key_pem = generated.signing_key.serialize_pem();
-        loader.self_signed = Some(loader.http_config(&generated.cert.pem(), &key_pem)?);
+        // Any client can make the proxy sign with this key, and P-256 is the fastest curve.
+        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
+        let params = rcgen::CertificateParams::new([SELF_SIGNED_NAME.to_owned()])?;
+        let certificate = params.self_signed(&key)?;
+        loader.self_signed = Some(loader.http_config(&certificate.pem(), &key.serialize_pem())?);
         Ok(loader)
     }
 

@@ -6,7 +6,7 @@ pub(crate) mod storage;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use rcgen::{CertificateParams, KeyPair};
+use rcgen::CertificateParams;
 use rustls::crypto::aws_lc_rs::sign::any_supported_type;
 use rustls::sign::CertifiedKey;
 use rustls_pki_types::PrivateKeyDer;
@@ -24,7 +24,7 @@ const CERTIFICATE_CONTEXT: &str = "node certificate";
 /// Generates a private key and a certificate signing request. Returns the key as PEM and the
 /// request as DER.
 pub fn new_csr() -> Result<(Zeroizing<String>, Vec<u8>), CaError> {
-    let key = KeyPair::generate().map_err(|e| CaError::malformed("node key", e))?;
+    let key = crate::key::generate().map_err(|e| CaError::malformed("node key", e))?;
     let key = Zeroizing::new(key);
     let request = CertificateParams::default()
         .serialize_request(&*key)

@@ -16,6 +16,7 @@ mod error;
 pub mod http;
 mod identity;
 mod join;
+mod key;
 mod lock;
 mod open_connections;
 mod recovery;

@@ -45,7 +45,7 @@ pub struct Root {
 impl Root {
     /// Generates a root CA for a new cluster.
     pub fn generate(cluster_id: &str, now: SystemTime) -> Result<Self, CaError> {
-        let key = KeyPair::generate().map_err(|e| CaError::malformed("root key", e))?;
+        let key = crate::key::generate().map_err(|e| CaError::malformed("root key", e))?;
         let key = Zeroizing::new(key);
 
         let mut params = CertificateParams::default();

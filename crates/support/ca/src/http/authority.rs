@@ -37,7 +37,7 @@ impl HttpAuthority {
     /// Generates a CA with the specified common name.
     pub(crate) fn generate_named(name: String, now: SystemTime) -> Result<Self, CaError> {
         let malformed = |e| CaError::malformed("HTTP CA", e);
-        let key = Zeroizing::new(KeyPair::generate().map_err(malformed)?);
+        let key = Zeroizing::new(crate::key::generate().map_err(malformed)?);
 
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, name);
@@ -88,7 +88,7 @@ impl HttpAuthority {
         params.not_before = OffsetDateTime::from(now) - BACKDATE;
         params.not_after = OffsetDateTime::from(now) + validity;
 
-        let key = Zeroizing::new(KeyPair::generate().map_err(malformed)?);
+        let key = Zeroizing::new(crate::key::generate().map_err(malformed)?);
         let chain = params.signed_by(&*key, &issuer).map_err(malformed)?.pem();
         let key_pem = Zeroizing::new(key.serialize_pem());
 

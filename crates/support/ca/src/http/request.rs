@@ -7,7 +7,7 @@ use crate::CaError;
 
 /// Generates an ECDSA P-256 key and returns it as PEM.
 pub fn new_key() -> Result<String, CaError> {
-    let key = KeyPair::generate().map_err(|e| CaError::malformed("certificate key", e))?;
+    let key = crate::key::generate().map_err(|e| CaError::malformed("certificate key", e))?;
     Ok(Zeroizing::new(key).serialize_pem())
 }
 
@@ -29,7 +29,7 @@ pub fn tls_alpn_certificate(host: &str, digest: &[u8]) -> Result<(String, String
     const CONTEXT: &str = "challenge certificate";
     let digest = <&[u8; 32]>::try_from(digest).map_err(|e| CaError::malformed(CONTEXT, e))?;
     let malformed = |e| CaError::malformed(CONTEXT, e);
-    let key = Zeroizing::new(KeyPair::generate().map_err(malformed)?);
+    let key = Zeroizing::new(crate::key::generate().map_err(malformed)?);
 
     let mut params = CertificateParams::new(vec![host.to_owned()]).map_err(malformed)?;
     params.custom_extensions = vec![CustomExtension::new_acme_identifier(digest)];
