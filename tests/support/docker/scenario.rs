@@ -95,7 +95,7 @@ fn update(docker: &Docker, service: &str, body: &Value) {
 /// Waits for the services to converge and records the IDs of the resulting tasks, node and
 /// containers.
 fn wait_and_record_ids(docker: &Docker, placeholders: &mut Placeholders) {
-    let web = wait_for_tasks(docker, "web", "running", 1);
+    let web = wait_for_tasks(docker, "web", "running", 2);
     let plain = wait_for_tasks(docker, "plain", "running", 1);
     wait_for_tasks(docker, "agent", "running", 1);
     wait_for_tasks(docker, "job", "complete", 1);
