@@ -18,7 +18,7 @@ pub struct Warning {
     pub code: Code,
     /// Name of the affected service.
     pub service: Option<String>,
-    /// What distinguishes two conditions with the same code and service, such as a volume's name.
+    /// The subject among conditions with the same code and service, such as a volume's name.
     pub object: Option<String>,
     /// The cause, for display. It starts neither with `warning:` nor with the service's name.
     pub text: String,

@@ -107,7 +107,7 @@ fn host_access_blocks_exec_and_label_updates() {
         let error = remote.ctl("ops", line).failure();
         assert!(error.contains("host access"), "{line}: {error}");
     }
-    remote.ctl("ops", "service scale shop_files=2").ok();
+    remote.ctl("ops", "service scale shop_files=0").ok();
 }
 
 #[test]

@@ -54,7 +54,7 @@ pub enum StepError {
     Temporary(String),
 }
 
-/// What a slow `prepare` or `start` is doing.
+/// The progress of a slow `prepare` or `start`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Progress {
     pub message: String,
@@ -64,7 +64,7 @@ pub struct Progress {
     pub is_post_start_pending: bool,
 }
 
-/// What a controller knows about its task at one moment.
+/// The facts about a task at one moment.
 #[derive(Debug, Clone, Default)]
 pub struct ControllerStatus {
     /// `None` if the container does not exist.
@@ -79,9 +79,9 @@ pub struct ControllerStatus {
     pub allocated_addresses: Vec<(IdBuf<Network>, Ipv4Addr)>,
     /// The named volumes that `prepare` created empty.
     pub created_volumes: Vec<String>,
-    /// What is known about the application in the container.
+    /// The observations of the application in the container.
     pub observations: Option<TaskObservations>,
-    /// What failed during `shutdown` without preventing the stop: the wait for the task's
+    /// The failures of `shutdown` that did not prevent the stop: the wait for the task's
     /// requests, or a pre-stop hook.
     pub pre_stop_errors: Vec<String>,
 }

@@ -76,7 +76,7 @@ pub struct TaskActor {
     networks: Vec<NetworkAttachment>,
     /// Whether the container is attached to exactly `networks`.
     is_attached: bool,
-    /// What the controller is doing until the task runs.
+    /// The controller's progress until the task runs.
     progress: watch::Receiver<Progress>,
     gate: ShutdownGate,
 }

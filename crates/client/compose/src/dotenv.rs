@@ -33,7 +33,7 @@ pub enum ErrorKind {
     #[error("{}", NotText::REASON)]
     NotText,
     /// The line does not start with a name.
-    #[error("expected NAME=VALUE, with a name of letters, digits, _, - and .")]
+    #[error("expected NAME=VALUE, with a name of letters, digits, dots, _ and -")]
     Name,
     /// The line starts with `export`, which the verbatim syntax lacks.
     #[error("remove \"export\": expected NAME=VALUE")]

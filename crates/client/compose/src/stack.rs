@@ -44,7 +44,7 @@ pub struct Stack {
     pub positions: BTreeMap<String, Position>,
     /// Warnings, one line each.
     pub warnings: Vec<String>,
-    /// What identifies each of `warnings`. Unlike its position, that survives an edit elsewhere.
+    /// The identity of each of `warnings`. Unlike its position, it survives other edits.
     pub warning_causes: Vec<String>,
     /// Every Compose file that was read, before interpolation: the top-level files in order, and
     /// then those they reference.

@@ -229,7 +229,7 @@ mod tests {
             (&[("old", Some("v1")), ("new", Some("v2"))], "v2", Some("new")),
             (&[("old", Some("v1")), ("new", Some("v2"))], "v1", Some("old")),
         ] {
-            let mut bindings = vec![binding("elsewhere", "/logs", Some(image_files))];
+            let mut bindings = vec![binding("other", "/logs", Some(image_files))];
             bindings.extend(volumes.iter().map(|(name, files)| binding(name, "/data", *files)));
 
             let selected = select(&by_target(&bindings)[Path::new("/data")], image_files);

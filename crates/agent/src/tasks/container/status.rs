@@ -1,4 +1,4 @@
-//! What a task's controller tells its actor: the progress of a step, and the container's status.
+//! The reports of a task's controller to its actor: the progress of a step, and the container's status.
 
 use swarm_api::{ContainerStatus, Userns, sanitize};
 use swarm_engine::{ContainerState, ExitStatus, Phase};

@@ -379,7 +379,7 @@ fn reports_missing_and_invalid_files() {
     assert_eq!(
         dir.load_errors(&["d.yaml"]),
         "d.yaml:1:38: services.web.env_file.path: bad.env: line 2: expected NAME=VALUE, with a \
-         name of letters, digits, _, - and ."
+         name of letters, digits, dots, _ and -"
     );
     assert!(
         dir.load_errors(&["e.yaml", "f.yaml"]).starts_with("failed to read e.yaml: No such file")

@@ -1,4 +1,4 @@
-//! What the removal of a stack keeps, and how that is deleted.
+//! The parts that the removal of a stack keeps, and their deletion.
 
 use swarm_api::time::UnixTime;
 use swarm_rpc::stack_part::Fate;

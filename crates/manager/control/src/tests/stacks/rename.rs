@@ -5,7 +5,7 @@ use swarm_api::{AnonymousMount, AnonymousVolume, HostDirectory};
 
 use super::*;
 
-/// Returns `shop` with one replica of its service, under `name` and with a command of its own.
+/// Returns `shop` with one replica of its service, under `name` and with its own command.
 fn shop_as(name: &str, mounts: &[&str]) -> StackSpec {
     shop_with(|stack| {
         let spec = web(stack);

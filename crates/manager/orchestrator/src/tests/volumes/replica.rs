@@ -157,7 +157,7 @@ fn image_with_own_files_gets_a_new_volume_and_a_rollback_the_old_one() {
 }
 
 #[test]
-fn volume_outlives_a_stack_but_not_a_service_of_its_own() {
+fn volume_outlives_a_stack_but_not_a_separate_service() {
     let mut nodes = Nodes::new(Program::Database, |_| {});
     let name = nodes.mounted_name();
     nodes.redeploy("shop");

@@ -14,7 +14,7 @@ use crate::slot::mounts;
 /// Number of steps in which every update and move ends.
 const STEPS_TO_SETTLE: usize = 20;
 
-/// How the service uses its volume.
+/// The service's use of its volume.
 #[derive(Clone, Copy, PartialEq)]
 pub enum Program {
     Stateless,
