@@ -57,6 +57,8 @@ fn confine_and_run(
     control: &Control,
 ) -> Result<Vec<Snapshot>, JobError> {
     if !locate_repository(&mut job)? {
+        // The check of a new target ends here, and must not pass on a node that cannot back up.
+        backup::restic::find_program()?;
         return Ok(Vec::new());
     }
 

@@ -8,6 +8,7 @@ mod program;
 mod retries;
 
 use std::io::{self, BufRead, BufReader, PipeReader, Read};
+use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus};
 use std::time::Instant;
 
@@ -41,11 +42,15 @@ const EXIT_NO_REPOSITORY: i32 = 10;
 const EXIT_LOCKED: i32 = 11;
 const EXIT_WRONG_PASSWORD: i32 = 12;
 
+/// Returns the path of restic on this node. The error names the package to install.
+pub fn find_program() -> Result<PathBuf> {
+    let helper = std::env::current_exe().map_err(other)?;
+    program::find(&helper).map_err(other)
+}
+
 /// Adds restic to the confinement of a job, with the certificate of the job's repository.
 pub fn add_to(confinement: &mut Confinement, repository: &Repository) -> Result<()> {
-    let helper = std::env::current_exe().map_err(other)?;
-    let host_path = program::find(&helper).map_err(other)?;
-
+    let host_path = find_program()?;
     let hostname = lock_hostname(&repository.owner);
     confinement.program = Some(Program { host_path, path: CONFINED_PATH, hostname });
     if let Storage::S3(bucket) = &repository.storage {
