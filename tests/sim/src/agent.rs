@@ -33,7 +33,6 @@ use tonic::{Request, Status};
 
 use crate::lifecycle::CLUSTER_ID;
 use crate::node_certificate::NodeCertificate;
-use crate::scenario::managers::worker_node;
 use crate::world::World;
 
 /// Interval between heartbeats and task state updates.
@@ -273,11 +272,16 @@ impl Agent {
         });
     }
 
-    /// Returns the description that the scenario has stored for this node. The first manager has
-    /// none, and gets the minimal one, because a node without a version counts as too old.
+    /// Returns the description that the scenario has stored for this node, with the version of this
+    /// binary. The first manager's has none, and would count as too old.
     fn description(&self) -> Option<NodeDescription> {
-        let stored = self.latest_view()?.get::<Node>(Id::new(&self.node_id))?.description.clone();
-        stored.or_else(|| worker_node(&self.node_id).description)
+        let view = self.latest_view()?;
+        let stored = view.get::<Node>(Id::new(&self.node_id))?.description.clone();
+
+        let mut description = stored.unwrap_or_default();
+        swarm_api::version::binary()
+            .clone_into(&mut description.engine.get_or_insert_default().version);
+        Some(description)
     }
 
     fn latest_view(&self) -> Option<View> {

@@ -20,7 +20,7 @@ mod equal_timeouts;
 mod features;
 mod fleet;
 mod leader_exit;
-pub mod managers;
+mod managers;
 mod old_leader;
 mod partial_faults;
 mod starved;
