@@ -11,8 +11,10 @@ const RUNTIME_VARIABLE: &str = "SWARM_TEST_RUNTIME";
 const CORE_TESTS: [&str; 6] =
     ["confinement::", "exec::", "files::", "lifecycle::", "restore::", "standalone::"];
 
-/// Tests of `--init`, and of the messages and the privileged `exec` of the built-in runtime.
-const BUILT_IN_ONLY: [&str; 6] = [
+/// Tests of `--init`, and of the messages, the reaper and the privileged `exec` of the built-in
+/// runtime.
+const BUILT_IN_ONLY: [&str; 7] = [
+    "background_process_of_an_exec_never_becomes_a_child_of_pid_1",
     "exec_in_frozen_container_does_not_block_shim",
     "failed_create_reports_error_and_cleans_up",
     "failed_exec_reports_reason_and_shell_exit_code",
