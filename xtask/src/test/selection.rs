@@ -254,6 +254,7 @@ mod tests {
             [
                 "differential",
                 "docker_lab",
+                "last_release",
                 "migration",
                 "online",
                 "package",
