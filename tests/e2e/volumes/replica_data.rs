@@ -12,6 +12,11 @@ const DOCKERFILE: &str = "FROM postgres:test
 ENV PGDATA=/var/lib/postgresql/data/pg
 VOLUME /var/lib/postgresql/data /tmp/unused
 ";
+/// A later version with another data directory.
+const MOVED_DOCKERFILE: &str = "FROM postgres:test
+ENV PGDATA=/var/lib/postgresql/18/pg
+VOLUME /var/lib/postgresql
+";
 /// User and group ID of the server.
 const POSTGRES_ID: u32 = 999;
 
@@ -19,10 +24,12 @@ const POSTGRES_ID: u32 = 999;
 #[ignore = "needs root, postgresql"]
 fn database_keeps_its_rows_with_its_replica() {
     let cluster = Cluster::new(1, 1);
-    let context = TempDir::new().unwrap();
-    std::fs::write(context.path().join("Dockerfile"), DOCKERFILE).unwrap();
     cluster.ctl("m1", &["image", "load", "-q", "-i", &postgres().display().to_string()]).ok();
-    ctl(&cluster, &format!("build -q -t pg {}", context.path().display()));
+    for (name, dockerfile) in [("pg", DOCKERFILE), ("moved", MOVED_DOCKERFILE)] {
+        let context = TempDir::new().unwrap();
+        std::fs::write(context.path().join("Dockerfile"), dockerfile).unwrap();
+        ctl(&cluster, &format!("build -q -t {name} {}", context.path().display()));
+    }
 
     cases!(cluster, [image_volume_follows_replica, named_parent_and_bind_mount_hold_the_data]);
 }
@@ -40,6 +47,12 @@ fn image_volume_follows_replica(cluster: &Cluster) {
     wait_on(cluster, db.name, other_node(&source));
     db.write();
     ctl(cluster, &format!("node update --availability active {source}"));
+
+    let remedy = "swarm.accept=unmounted:/var/lib/postgresql/data";
+    assert_fails(cluster, "service update -q --image moved shop_db", remedy);
+    db.write();
+    ctl(cluster, "service rollback -q shop_db");
+    db.write();
 
     ctl(cluster, "service rm shop_db");
     db.start(flags);

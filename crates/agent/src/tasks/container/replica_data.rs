@@ -8,14 +8,22 @@ use std::path::{Path, PathBuf};
 use swarm_api::{AnonymousMount, ObservedVolume, TaskData, VolumeBinding};
 use swarm_engine::spec::{ContainerSpec, Mount, MountKind};
 use swarm_engine::{ContainerState, EngineError, Phase, clean_path};
+use swarm_spec::volume::accept::{self, Danger, EffectName};
 use swarm_spec::volume::command_scope;
 use tokio::time::Instant;
 
 use super::ContainerController;
+use crate::tasks::controller::StepError;
 
 /// Minimum ratio of the interval between searches for data to their duration. A search reads all
 /// directories of a volume until it has found data.
 const IDLE_FACTOR: u32 = 50;
+
+/// The directories for temporary files, caches and logs; see
+/// <https://refspecs.linuxfoundation.org/FHS_3.0/fhs/ch05.html>.
+const DISPOSABLE_DIRS: [&str; 4] = ["/run", "/var/cache", "/var/log", "/var/run"];
+/// The usual names of such a directory in other places, including `/tmp` and `/var/tmp`.
+const DISPOSABLE_NAMES: [&str; 3] = [".cache", "cache", "tmp"];
 
 /// The name of a volume that the task is bound to, and its place in the container.
 type BoundVolume<'t> = (&'t str, &'t AnonymousMount);
@@ -25,14 +33,26 @@ impl ContainerController {
     pub(super) async fn mount_replica_volumes(
         &self,
         spec: &mut ContainerSpec,
-    ) -> Result<(), EngineError> {
+    ) -> Result<(), StepError> {
+        let bound = by_target(&self.task.volumes);
+        if bound.is_empty() {
+            return Ok(());
+        }
+
         let engine = &self.node.engine;
-        for (target, candidates) in by_target(&self.task.volumes) {
+        let image = engine.images().get(&spec.image).await.map_err(EngineError::Image)?;
+        let declared: Vec<PathBuf> = image.config.volumes.keys().map(clean_path).collect();
+        let new_path = declared.iter().find(|path| {
+            !bound.contains_key(*path) && !is_covered(spec, path) && !is_disposable(path)
+        });
+
+        for (target, candidates) in bound {
             let requested = mount_at(spec, &target);
             if requested.is_some_and(|mount| !is_local_anonymous(mount)) {
                 continue;
             }
-            if requested.is_none() && !self.may_add_mount(spec, &target).await? {
+            let is_undeclared = requested.is_none() && !declared.contains(&target);
+            if is_undeclared && !self.keeps_undeclared(&target, new_path)? {
                 continue;
             }
 
@@ -48,18 +68,38 @@ impl ContainerController {
         Ok(())
     }
 
-    /// Returns whether a volume may be mounted at a path that the spec does not name. Another node
-    /// has reported the path, and must not get to put programs into a task with host access.
-    async fn may_add_mount(
+    /// Returns whether to mount the replica's volume at a path that neither the spec nor the image
+    /// declares any longer. Fails if the task would start without that data, unless a label accepts
+    /// that. The previous task still runs at this point.
+    ///
+    /// An image that declares `new_path` instead has moved its data directory. A task with host
+    /// access gets no undeclared mount: another node has reported the path, and must not get to put
+    /// programs into such a task.
+    fn keeps_undeclared(
         &self,
-        spec: &ContainerSpec,
         target: &Path,
-    ) -> Result<bool, EngineError> {
-        if !command_scope::of_task(&self.task).host_access {
-            return Ok(true);
+        new_path: Option<&PathBuf>,
+    ) -> Result<bool, StepError> {
+        let name = EffectName::new(Danger::Unmounted, &target.to_string_lossy());
+        let annotations = self.task.service_annotations.as_ref();
+        let accepted = annotations.and_then(|service| accept::from_labels(&service.labels).ok());
+        if accepted.is_some_and(|names| names.contains(&name)) {
+            return Ok(false);
         }
-        let image = self.node.engine.images().get(&spec.image).await.map_err(EngineError::Image)?;
-        Ok(image.config.volumes.keys().any(|declared| clean_path(declared) == target))
+
+        let change = match new_path {
+            Some(path) => format!("keeps its data in {}", path.display()),
+            None if command_scope::of_task(&self.task).host_access => {
+                "no longer declares that VOLUME".to_owned()
+            }
+            None => return Ok(true),
+        };
+        Err(StepError::Fatal(format!(
+            "the replica has data in the anonymous volume {}, but the new image {change}: roll back, \
+             or give the service the label {}={name} to start without that data",
+            target.display(),
+            accept::LABEL
+        )))
     }
 
     /// Updates the observation of the task's data. That of an exited container is final, because
@@ -109,7 +149,10 @@ impl ContainerController {
             };
             let binding = self.task.volumes.iter().find(|binding| binding.name == name);
             let is_anonymous = options.is_anonymous
-                && mount_at(container.spec(), &target).is_none_or(is_local_anonymous);
+                && match mount_at(container.spec(), &target) {
+                    Some(requested) => is_local_anonymous(requested),
+                    None => !is_disposable(&target),
+                };
 
             if let Some(volume) = known.iter().find(|known| known.name == name && known.has_data) {
                 volumes.push(volume.clone());
@@ -187,6 +230,18 @@ fn mount_at<'s>(spec: &'s ContainerSpec, target: &Path) -> Option<&'s Mount> {
     spec.mounts.iter().find(|mount| clean_path(&mount.target) == clean_path(target))
 }
 
+/// Returns whether an image's `VOLUME` at `path` is meant for files that the program can lose. Spring
+/// Boot images, for example, declare `/tmp`, and must not become stateful by writing there.
+fn is_disposable(path: &Path) -> bool {
+    DISPOSABLE_DIRS.iter().any(|dir| path.starts_with(dir))
+        || DISPOSABLE_NAMES.iter().any(|name| path.ends_with(name))
+}
+
+/// Returns whether the spec has a mount at `path` or above it.
+fn is_covered(spec: &ContainerSpec, path: &Path) -> bool {
+    spec.mounts.iter().any(|mount| path.starts_with(clean_path(&mount.target)))
+}
+
 /// Returns whether the mount requests an anonymous volume in the node's state directory.
 fn is_local_anonymous(mount: &Mount) -> bool {
     matches!(&mount.kind, MountKind::Volume { name, driver, options, .. }
@@ -234,6 +289,17 @@ mod tests {
 
             let selected = select(&by_target(&bindings)[Path::new("/data")], image_files);
             assert_eq!(selected, expected, "{volumes:?} with {image_files:?}");
+        }
+    }
+
+    #[test]
+    fn only_the_standard_places_for_temporary_files_are_disposable() {
+        for path in ["/tmp", "/var/tmp", "/var/cache/nginx", "/var/log", "/root/.cache", "/app/tmp"]
+        {
+            assert!(is_disposable(Path::new(path)), "{path}");
+        }
+        for path in ["/data", "/tmp/kafka-logs", "/var/lib/memcache", "/var/logs", "/runner"] {
+            assert!(!is_disposable(Path::new(path)), "{path}");
         }
     }
 
