@@ -20,6 +20,7 @@ use swarm_raft_store::View;
 use swarm_spec::volume::claim::Claim;
 
 use super::binding::bind;
+use super::effect::program_identity;
 use super::{planned_absence, replace, set_owner};
 use crate::pass::Pass;
 use crate::pass::wake::WakeupTime;
@@ -39,6 +40,7 @@ pub fn is_enabled(view: &View) -> bool {
 /// its orchestration, which would start a replacement without the data that a task has just reported.
 pub(crate) fn reconcile(pass: &mut Pass<'_>, service_id: &Id<Service>) {
     adopt_reported(pass, service_id);
+    record_program(pass, service_id);
 
     let volumes: Vec<Volume> =
         pass.anonymous_volumes(service_id, ..).into_iter().cloned().collect();
@@ -61,6 +63,18 @@ pub(crate) fn reconcile(pass: &mut Pass<'_>, service_id: &Id<Service>) {
         } else if !anonymous.is_replaced {
             restart_unbound(pass, &volume, &tasks);
         }
+    }
+}
+
+/// Keeps the program in each volume equal to that of its service.
+fn record_program(pass: &mut Pass<'_>, service_id: &Id<Service>) {
+    let volumes = pass.anonymous_volumes(service_id, ..);
+    let Some(service) = pass.service(service_id).filter(|_| !volumes.is_empty()) else { return };
+    let program = service.task_spec().and_then(program_identity);
+
+    for mut volume in volumes.into_iter().cloned().collect::<Vec<Volume>>() {
+        volume.anonymous.get_or_insert_default().program.clone_from(&program);
+        pass.put_volume(volume);
     }
 }
 
@@ -159,6 +173,7 @@ fn new_volume(pass: &mut Pass<'_>, task: &Task, observed: &ObservedVolume) -> Vo
         slot: task.slot,
         mount: Some(AnonymousMount { target, image_files }),
         is_replaced,
+        program: task.spec.as_deref().and_then(program_identity),
     };
 
     let mut volume = Volume {

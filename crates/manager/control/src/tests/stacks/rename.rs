@@ -2,6 +2,7 @@
 
 use swarm_api::time::UnixTime;
 use swarm_api::{AnonymousMount, AnonymousVolume, HostDirectory};
+use swarm_orchestrator::volume::effect::program_identity;
 
 use super::*;
 
@@ -33,14 +34,18 @@ async fn renamed_service_with_another_command_is_a_second_writer() {
     deploy(&context, shop_as("shop_postgres", &mounts)).await.unwrap();
 }
 
-#[tokio::test]
-async fn renamed_service_does_not_leave_its_anonymous_volume() {
+/// Deploys `shop_db`, and gives it an anonymous volume with data.
+async fn shop_with_anonymous_volume() -> ControlContext {
     let context = test_context().await;
-    deploy(&context, shop_as("shop_db", &[])).await.unwrap();
+    let mut stack = shop_as("shop_db", &[]);
+    let program = web(&mut stack).task.as_ref().and_then(program_identity);
+    deploy(&context, stack).await.unwrap();
+
     let anonymous = AnonymousVolume {
         service_name: "shop_db".into(),
         stack: "shop".into(),
         slot: 1,
+        program,
         mount: Some(AnonymousMount { target: "/data".into(), ..Default::default() }),
         ..Default::default()
     };
@@ -48,6 +53,27 @@ async fn renamed_service_does_not_leave_its_anonymous_volume() {
     let volume =
         Volume { id: "v".into(), annotations, anonymous: Some(anonymous), ..Volume::default() };
     context.store.transact(UnixTime::EPOCH, |tx| tx.create(volume.clone())).await.unwrap();
+    context
+}
+
+#[tokio::test]
+async fn service_that_a_docker_client_renames_does_not_leave_its_anonymous_volume() {
+    let context = shop_with_anonymous_volume().await;
+    let mut spec =
+        context.store.view().by_name::<Service>("shop_db").unwrap().spec.clone().unwrap();
+    service::remove(&context, RemoveServiceRequest { service: "shop_db".into() }).await.unwrap();
+    spec.annotations.as_mut().unwrap().name = "shop_postgres".into();
+
+    let error = create_service(&context, spec.clone()).await.unwrap_err().to_string();
+
+    assert!(error.contains("unmounted:/data") && error.contains("shop_db"), "{error}");
+    container(&mut spec).args = vec!["worker".into()];
+    create_service(&context, spec).await.unwrap();
+}
+
+#[tokio::test]
+async fn renamed_service_does_not_leave_its_anonymous_volume() {
+    let context = shop_with_anonymous_volume().await;
 
     let error = deploy(&context, shop_as("shop_postgres", &[])).await.unwrap_err();
 

@@ -160,6 +160,7 @@ fn image_with_own_files_gets_a_new_volume_and_a_rollback_the_old_one() {
 fn volume_outlives_a_stack_but_not_a_separate_service() {
     let mut nodes = Nodes::new(Program::Database, |_| {});
     let name = nodes.mounted_name();
+    assert!(nodes.volumes()[0].anonymous.as_ref().unwrap().program.is_some());
     nodes.redeploy("shop");
     nodes.settle();
     assert_eq!(nodes.mounted_name(), name);

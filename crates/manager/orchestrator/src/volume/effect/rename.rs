@@ -10,7 +10,7 @@ use swarm_api::mount::Sharing;
 use swarm_api::object::Stored;
 use swarm_api::stack::stack_of;
 use swarm_api::time::UnixTime;
-use swarm_api::{Node, Service, Stack, Volume, one_off};
+use swarm_api::{Node, ProgramIdentity, Service, Stack, TaskSpec, Volume, one_off};
 use swarm_scheduler::matches_placement;
 
 use super::data::written;
@@ -26,13 +26,11 @@ pub(super) fn find(change: &Change<'_>) -> Vec<Effect> {
     let mut effects = Vec::new();
     for &(_, service) in created.filter(|(_, service)| is_stack_service(service)) {
         effects.extend(abandoned_directories(change, service));
+        effects.extend(abandoned_volumes(change, service));
 
-        let earlier = change.before.all::<Service>();
-        for predecessor in earlier.filter(|other| may_precede(change, other, service)) {
-            match change.after.get::<Service>(predecessor.id()) {
-                Some(kept) => effects.extend(joined_data(change, kept, service)),
-                None => effects.extend(abandoned_volumes(change, predecessor, service)),
-            }
+        let kept = change.before.all::<Service>().filter_map(|old| change.after.get(old.id()));
+        for predecessor in kept.filter(|other| may_precede(change, other, service)) {
+            effects.extend(joined_data(change, predecessor, service));
         }
     }
     effects
@@ -55,13 +53,16 @@ fn may_precede(change: &Change<'_>, other: &Service, service: &Service) -> bool 
 
 /// Returns whether a Docker client is still creating the services of the file that declares `other`.
 fn are_from_one_file(change: &Change<'_>, other: &Service, service: &Service) -> bool {
-    let is_whole_deployment = change.after.changes_since::<Stack>(change.before).next().is_some();
     let created_at = |service: &Service| service.meta()?.created_at.as_ref().map(UnixTime::from);
 
-    !is_whole_deployment
+    !is_whole_deployment(change)
         && created_at(other).zip(created_at(service)).is_none_or(|(first, second)| {
             second.saturating_duration_since(first) < DOCKER_DEPLOYMENT_TIME
         })
+}
+
+fn is_whole_deployment(change: &Change<'_>) -> bool {
+    change.after.changes_since::<Stack>(change.before).next().is_some()
 }
 
 /// Finds the data that both services would write to, at the same path.
@@ -87,19 +88,40 @@ fn joined_data(change: &Change<'_>, predecessor: &Service, service: &Service) ->
     joined.map(|(_, data)| Effect::new(service, data, kind())).collect()
 }
 
-/// Finds the anonymous volumes of the removed predecessor. A service that returns to its former
-/// name, as in a rollback, finds its own.
-fn abandoned_volumes(change: &Change<'_>, predecessor: &Service, service: &Service) -> Vec<Effect> {
+/// Finds the anonymous volumes of the stack's removed services that ran the same program. A service
+/// that returns to its former name, as in a rollback, finds its own.
+///
+/// Docker's CLI may create a worker before the web server that has the same image and is about to
+/// take over its volume. So the command must match too, unless the change has all services.
+fn abandoned_volumes(change: &Change<'_>, service: &Service) -> Vec<Effect> {
     let volumes = || change.before.all::<Volume>().filter_map(|volume| volume.anonymous.as_ref());
+    let Some(program) = service.task_spec().and_then(program_identity) else { return Vec::new() };
     if volumes().any(|volume| volume.belongs_to(service)) {
         return Vec::new();
     }
 
-    let abandoned = volumes().filter(|volume| volume.belongs_to(predecessor));
-    let kind = || EffectKind::Renames { from: predecessor.name().to_owned() };
-    abandoned
-        .map(|volume| Effect::new(service, Data::Anonymous(volume.target().to_owned()), kind()))
-        .collect()
+    let is_same = |other: &ProgramIdentity| {
+        *other == program || (other.repository == program.repository && is_whole_deployment(change))
+    };
+    let mut effects = Vec::new();
+    for volume in volumes().filter(|volume| volume.stack == stack_of(service)) {
+        let is_abandoned = change.after.by_name::<Service>(&volume.service_name).is_none();
+        if is_abandoned && volume.program.as_ref().is_some_and(is_same) {
+            let kind = EffectKind::Renames { from: volume.service_name.clone() };
+            effects.push(Effect::new(service, Data::Anonymous(volume.target().to_owned()), kind));
+        }
+    }
+    effects
+}
+
+/// Returns the identity of the program that `spec` runs.
+pub fn program_identity(spec: &TaskSpec) -> Option<ProgramIdentity> {
+    let container = spec.container.as_ref()?;
+    let bytes = container.command.iter().chain(&container.args).flat_map(|word| word.bytes());
+
+    // The checksum is stored, so it cannot come from a hasher that may change.
+    let checksum = bytes.fold(0_u8, |sum, byte| sum.wrapping_mul(31).wrapping_add(byte));
+    Some(ProgramIdentity { repository: repository(spec)?, command_checksum: checksum.into() })
 }
 
 /// Finds the host directories of the stack's removed services that the service mounts, although it
