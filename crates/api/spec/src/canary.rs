@@ -32,8 +32,9 @@ pub fn exclusive_setting(spec: &ServiceSpec) -> Option<String> {
 
     let service = Service { spec: Some(spec.clone()), ..Service::default() };
     let claims = claim::claims(&service, task, 1);
-    let volume = claims.iter().find(|claim| claim.is_stateful() && !claim.is_shared())?;
-    Some(format!("volume {}, which has a single writer", volume.mount.source))
+    let managed = claims.iter().find(|claim| claim.is_stateful() && !claim.is_shared());
+    let mount = managed.map(|claim| claim.mount).or_else(|| claim::exclusive_share(&service))?;
+    Some(format!("volume {}, which has a single writer", mount.source))
 }
 
 #[cfg(test)]

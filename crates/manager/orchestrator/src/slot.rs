@@ -140,6 +140,8 @@ pub(crate) fn exclusivity_reason(service: &Service) -> Option<&'static str> {
     } else if mounts(spec).iter().any(writes_to_volume_of_node) {
         // With start-first, the new task would have to go to another node, and lose its data.
         Some("tasks cannot write to the volume of a node at the same time")
+    } else if claim::exclusive_share(service).is_some() {
+        Some("tasks cannot write to a volume without swarm.sharing=all at the same time")
     } else {
         None
     }

@@ -69,6 +69,19 @@ pub fn claims<'a>(service: &Service, spec: &'a TaskSpec, slot: u64) -> Vec<Claim
     claims
 }
 
+/// Returns a mount with which a single replica writes to a volume of a file server or a plugin,
+/// unless a label states how tasks share that volume.
+pub fn exclusive_share(service: &Service) -> Option<&Mount> {
+    let spec = service.task_spec().filter(|_| max_tasks(service) == Some(1))?;
+    named_mounts(spec).find(|mount| {
+        let options = &mount.volume_driver_opts;
+        let is_tmpfs = options.get("type").is_some_and(|kind| kind == "tmpfs");
+        let is_external = !options.is_empty() || !mount::is_local_driver(&mount.volume_driver);
+
+        is_external && !is_tmpfs && !mount.read_only && Sharing::of(mount).is_none()
+    })
+}
+
 /// Returns the claims of the service's first slot, which are representative of all slots.
 pub fn first_slot_claims(service: &Service) -> Vec<Claim<'_>> {
     service.task_spec().map(|spec| claims(service, spec, 1)).unwrap_or_default()

@@ -41,7 +41,8 @@ fn update_order(service: &Service, claims: &[Claim<'_>]) -> Option<Warning> {
         return None;
     }
 
-    let name = &claims.iter().find(|claim| claim.forbids_overlap())?.name;
+    let managed = claims.iter().find(|claim| claim.forbids_overlap()).map(|claim| &claim.name);
+    let name = managed.or_else(|| Some(&claim::exclusive_share(service)?.source))?;
     let text = format!(
         "updates use stop-first, so that two tasks do not write to volume {name} at the same time: \
          to allow that, set the volume label swarm.sharing=all"

@@ -122,7 +122,15 @@ fn with_sharing(spec: &mut ServiceSpec, sharing: &str) {
 #[test]
 fn exclusive_resources_force_stop_first_with_reason() {
     type Case = (fn(&mut ServiceSpec), &'static str);
-    let cases: [Case; 6] = [
+    let cases: [Case; 7] = [
+        (
+            |s| {
+                with_volume(s);
+                let mount = &mut task_template(s).container.as_mut().unwrap().mounts[0];
+                mount.volume_driver_opts.insert("type".into(), "nfs".into());
+            },
+            " (stop-first: tasks cannot write to a volume without swarm.sharing=all at the same time)",
+        ),
         (
             |s| {
                 publish_port(s, 80, 8080);
