@@ -34,6 +34,8 @@ pub struct Error {
     pub exit_code: Option<i32>,
     /// The gRPC code, if a manager has rejected the request.
     pub rpc_code: Option<Code>,
+    /// The cause that the manager has named.
+    pub reason: swarm_rpc::ErrorReason,
 }
 
 /// Result type for route handlers.
@@ -42,7 +44,8 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 impl Error {
     /// Creates an error with the given status code.
     pub fn new(status: StatusCode, message: impl Into<String>) -> Self {
-        Error { status, message: message.into(), exit_code: None, rpc_code: None }
+        let reason = swarm_rpc::ErrorReason::Unspecified;
+        Error { status, message: message.into(), exit_code: None, rpc_code: None, reason }
     }
 
     /// Creates a 400 Bad Request error.
@@ -119,7 +122,8 @@ impl From<Status> for Error {
             _ => StatusCode::INTERNAL_SERVER_ERROR,
         };
         let message = hints::with_docker_commands(status.message());
-        Self { rpc_code: Some(status.code()), ..Self::new(code, message) }
+        let reason = swarm_rpc::ErrorReason::from_status(&status);
+        Self { rpc_code: Some(status.code()), reason, ..Self::new(code, message) }
     }
 }
 

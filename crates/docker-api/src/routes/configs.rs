@@ -7,7 +7,7 @@ use swarm_client::call;
 use swarm_docker_types::config::{Config, ConfigSpec, config as to_json};
 use swarm_docker_types::header::Created;
 use swarm_rpc::{
-    CreateConfigRequest, GetConfigRequest, ListConfigsRequest, RemoveConfigRequest,
+    CreateConfigRequest, ErrorReason, GetConfigRequest, ListConfigsRequest, RemoveConfigRequest,
     UpdateConfigRequest,
 };
 
@@ -61,7 +61,15 @@ pub async fn update(
 
 /// `DELETE /configs/{id}`
 pub async fn remove(State(api): State<Api>, Path(config): Path<String>) -> Result<StatusCode> {
-    call!(api, remove_config, RemoveConfigRequest { config })
-        .map_err(Error::with_removal_rpc_code)?;
+    let request =
+        |may_remove_stack| RemoveConfigRequest { config: config.clone(), may_remove_stack };
+    let result = match call!(api, remove_config, request(true)) {
+        // During an upgrade, the leader may not know the field.
+        Err(error) if error.reason == ErrorReason::VersionSkew => {
+            call!(api, remove_config, request(false))
+        }
+        result => result,
+    };
+    result.map_err(Error::with_removal_rpc_code)?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -7,7 +7,7 @@ use swarm_client::call;
 use swarm_docker_types::header::Created;
 use swarm_docker_types::secret::{Secret, SecretSpec, secret as to_json};
 use swarm_rpc::{
-    CreateSecretRequest, GetSecretRequest, ListSecretsRequest, RemoveSecretRequest,
+    CreateSecretRequest, ErrorReason, GetSecretRequest, ListSecretsRequest, RemoveSecretRequest,
     UpdateSecretRequest,
 };
 
@@ -61,7 +61,15 @@ pub async fn update(
 
 /// `DELETE /secrets/{id}`
 pub async fn remove(State(api): State<Api>, Path(secret): Path<String>) -> Result<StatusCode> {
-    call!(api, remove_secret, RemoveSecretRequest { secret })
-        .map_err(Error::with_removal_rpc_code)?;
+    let request =
+        |may_remove_stack| RemoveSecretRequest { secret: secret.clone(), may_remove_stack };
+    let result = match call!(api, remove_secret, request(true)) {
+        // During an upgrade, the leader may not know the field.
+        Err(error) if error.reason == ErrorReason::VersionSkew => {
+            call!(api, remove_secret, request(false))
+        }
+        result => result,
+    };
+    result.map_err(Error::with_removal_rpc_code)?;
     Ok(StatusCode::NO_CONTENT)
 }

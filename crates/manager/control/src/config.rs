@@ -70,6 +70,6 @@ pub async fn remove(
     context: &ControlContext,
     request: RemoveConfigRequest,
 ) -> Result<RemoveConfigResponse, ApiError> {
-    context.write_idempotent(|tx| crate::stack::remove_file::<Config>(tx, &request.config)).await?;
+    crate::stack::remove_file::<Config>(context, &request.config, request.may_remove_stack).await?;
     Ok(RemoveConfigResponse {})
 }

@@ -84,6 +84,6 @@ pub async fn remove(
     context: &ControlContext,
     request: RemoveSecretRequest,
 ) -> Result<RemoveSecretResponse, ApiError> {
-    context.write_idempotent(|tx| crate::stack::remove_file::<Secret>(tx, &request.secret)).await?;
+    crate::stack::remove_file::<Secret>(context, &request.secret, request.may_remove_stack).await?;
     Ok(RemoveSecretResponse {})
 }

@@ -18,7 +18,7 @@ impl RmFlags {
     /// Removes the configs.
     pub async fn run(self, client: &Client) -> Result<()> {
         batch::apply(&self.configs, async |name| {
-            let request = RemoveConfigRequest { config: name.to_owned() };
+            let request = RemoveConfigRequest { config: name.to_owned(), may_remove_stack: false };
             call!(client, remove_config, request)
         })
         .await

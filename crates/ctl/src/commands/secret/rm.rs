@@ -18,7 +18,7 @@ impl RmFlags {
     /// Removes each secret.
     pub async fn run(self, client: &Client) -> Result<()> {
         batch::apply(&self.secrets, async |name| {
-            let request = RemoveSecretRequest { secret: name.to_owned() };
+            let request = RemoveSecretRequest { secret: name.to_owned(), may_remove_stack: false };
             call!(client, remove_secret, request)
         })
         .await

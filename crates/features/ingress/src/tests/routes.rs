@@ -152,7 +152,11 @@ async fn route_follows_the_versions_of_its_secret() {
     assert_eq!(user(), b'd');
     roll_back(&context, 0).await.unwrap();
     assert_eq!(user(), b'c');
-    let removed = secret::remove(&context, RemoveSecretRequest { secret: secret_name() }).await;
+    let removed = secret::remove(
+        &context,
+        RemoveSecretRequest { secret: secret_name(), may_remove_stack: false },
+    )
+    .await;
     assert_contains(&removed.unwrap_err().to_string(), "shop_web");
 }
 

@@ -200,7 +200,9 @@ async fn restores_service_and_secrets_with_changes_of_admin() {
     reconcile(&context).await;
     service::remove(&context, RemoveServiceRequest { service: id }).await.unwrap();
     for secret in secret_names(&context) {
-        secret::remove(&context, RemoveSecretRequest { secret }).await.unwrap();
+        secret::remove(&context, RemoveSecretRequest { secret, may_remove_stack: false })
+            .await
+            .unwrap();
     }
     reconcile(&context).await;
     let spec = spec(&context);

@@ -59,10 +59,10 @@ impl<'a> StackData<'a> {
     /// Adds the writable mounts of `service`. `exists` selects among those of named volumes.
     fn add_mounts(&mut self, service: &'a Service, exists: impl Fn(&Mount) -> bool) {
         let mounts = service.container().into_iter().flat_map(|container| &container.mounts);
-        for mount in mounts.filter(|mount| !mount.read_only && !mount.source.is_empty()) {
+        for mount in mounts.filter(|mount| holds_data(mount)) {
             let source = mount.source.as_str();
             match mount.r#type() {
-                Type::Bind if !docker_socket::is_socket_mount(mount) => {
+                Type::Bind => {
                     self.host_paths.insert(source);
                 }
                 Type::Volume if !self.other_volumes.contains(source) => {
@@ -76,6 +76,11 @@ impl<'a> StackData<'a> {
             }
         }
     }
+}
+
+/// Returns whether a task can write files through `mount` that outlive its service.
+pub fn holds_data(mount: &Mount) -> bool {
+    !mount.read_only && !mount.source.is_empty() && !docker_socket::is_socket_mount(mount)
 }
 
 /// Returns whether a volume of `mount` exists, or is stored where the managers cannot look.

@@ -79,29 +79,6 @@ pub fn current_version<'v, T: StackFile>(
     }
 }
 
-/// Removes a secret or config. If `reference` is its name, also removes the unused versions that
-/// updates have replaced.
-pub fn remove_file<T: StackFile>(tx: &mut Transaction, reference: &str) -> Result<(), ApiError> {
-    let view = tx.view().clone();
-    secret_config::remove_one::<T>(tx, reference)?;
-
-    // Clients that remove all objects of a stack pass each ID, and expect each to exist. A removal
-    // by ID therefore leaves the other versions alone.
-    let Some(removed) = view.by_name::<T>(reference) else { return Ok(()) };
-
-    // The versions that deployments have created are left to the stack's garbage collection.
-    let managed = view.by_name::<Stack>(stack_name(removed)).map(|stack| &stack.managed_files);
-    for file in
-        members::<T>(&view, stack_name(removed)).filter(|file| file.version_of() == reference)
-    {
-        let is_managed = managed.is_some_and(|ids| ids.iter().any(|id| id == file.id().as_str()));
-        if !is_managed && T::services_using(&view, file.id()).is_empty() {
-            tx.remove::<T>(file.id())?;
-        }
-    }
-    Ok(())
-}
-
 fn base_name<T: StackFile>(file: &T) -> &str {
     match file.version_of() {
         "" => file.name(),

@@ -27,14 +27,14 @@ async fn retried_update_returns_same_response() {
 async fn retried_removal_preserves_recreated_object() {
     let context = test_context().await;
     create_secret(&context, "password").await;
-    let removal = RemoveSecretRequest { secret: "password".into() };
+    let removal = RemoveSecretRequest { secret: "password".into(), may_remove_stack: false };
     let call = with_request_id(&context, "remove_secret", "r1");
     secret::remove(&call, removal.clone()).await.unwrap();
     create_secret(&context, "password").await;
     secret::remove(&call, removal.clone()).await.unwrap();
     assert!(context.view().await.unwrap().by_name::<Secret>("password").is_some());
     // The same request ID does not suppress a different RPC.
-    let removal = RemoveSecretRequest { secret: "nothing".into() };
+    let removal = RemoveSecretRequest { secret: "nothing".into(), may_remove_stack: false };
     let error =
         secret::remove(&with_request_id(&context, "other", "r1"), removal).await.unwrap_err();
     assert!(matches!(error, ApiError::NotFound(_)), "{error}");
@@ -52,7 +52,9 @@ async fn retried_create_does_not_restore_removed_object() {
     let call = with_request_id(&context, "create_secret", "r1");
     let created = secret::create(&call, request.clone()).await.unwrap();
     assert_eq!(secret::create(&call, request.clone()).await.unwrap(), created);
-    secret::remove(&context, RemoveSecretRequest { secret: "s".into() }).await.unwrap();
+    secret::remove(&context, RemoveSecretRequest { secret: "s".into(), may_remove_stack: false })
+        .await
+        .unwrap();
     assert!(matches!(secret::create(&call, request).await, Err(ApiError::NotFound(_))));
     assert_eq!(context.view().await.unwrap().count::<Secret>(), 0);
 }

@@ -75,7 +75,7 @@ async fn resolves_spec_names_to_ids() {
     assert_eq!(reference.secret_id, secret.id);
     assert_eq!(reference.file.as_ref().unwrap().mode, 0o444);
 
-    let request = RemoveSecretRequest { secret: "password".into() };
+    let request = RemoveSecretRequest { secret: "password".into(), may_remove_stack: false };
     let error = secret::remove(&context, request).await.unwrap_err();
     assert_eq!(error.to_string(), "secret 'password' is in use by the following service: web");
     let request = RemoveNetworkRequest { network: "front".into() };
@@ -140,7 +140,7 @@ async fn rollback_reports_removed_secret() {
         vec![SecretReference { secret_name: "password".into(), ..SecretReference::default() }];
     let first = create_service(&context, with_secret).await.unwrap();
     let response = service::update(&context, update_request(&first, spec("web"))).await.unwrap();
-    let removal = RemoveSecretRequest { secret: "password".into() };
+    let removal = RemoveSecretRequest { secret: "password".into(), may_remove_stack: false };
     secret::remove(&context, removal).await.unwrap();
     let mut rollback = update_request(&response.service.unwrap(), spec("web"));
     rollback.rollback = true;
@@ -255,7 +255,7 @@ async fn rollback_target_keeps_objects_in_use() {
             .await
             .unwrap();
     };
-    let secret = || RemoveSecretRequest { secret: "password".into() };
+    let secret = || RemoveSecretRequest { secret: "password".into(), may_remove_stack: false };
     let network = || RemoveNetworkRequest { network: "front".into() };
     for state in [UpdateState::Updating, UpdateState::UpdatePaused] {
         set_update_state(state).await;

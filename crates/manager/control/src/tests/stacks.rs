@@ -164,8 +164,18 @@ async fn removing_objects_individually_removes_revisions() {
     let context = test_context().await;
     deploy(&context, shop("a", "b")).await.unwrap();
     service::remove(&context, RemoveServiceRequest { service: "shop_web".into() }).await.unwrap();
-    secret::remove(&context, RemoveSecretRequest { secret: "shop_key".into() }).await.unwrap();
-    config::remove(&context, RemoveConfigRequest { config: "shop_conf".into() }).await.unwrap();
+    secret::remove(
+        &context,
+        RemoveSecretRequest { secret: "shop_key".into(), may_remove_stack: false },
+    )
+    .await
+    .unwrap();
+    config::remove(
+        &context,
+        RemoveConfigRequest { config: "shop_conf".into(), may_remove_stack: false },
+    )
+    .await
+    .unwrap();
     assert!(get(&context).await.modified);
     let error = roll_back(&context, 1).await.unwrap_err();
     assert!(error.starts_with("secret shop_key was removed"), "{error}");

@@ -39,7 +39,7 @@ async fn retried_update_returns_same_result_after_failover() {
     let resend =
         async || third.control_client().update_secret(with_request_id(update.clone(), "r1")).await;
     assert_eq!(retry(resend).await.into_inner().secret.unwrap(), updated);
-    let removal = || RemoveSecretRequest { secret: "s".into() };
+    let removal = || RemoveSecretRequest { secret: "s".into(), may_remove_stack: false };
     for host in [&second, &third] {
         retry(async || host.control_client().remove_secret(with_request_id(removal(), "r2")).await)
             .await;

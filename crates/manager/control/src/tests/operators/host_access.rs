@@ -88,7 +88,7 @@ async fn stack_with_host_access_allows_only_scale_or_restart() {
 
         assert_denied(create_service(&ci, stack_service("shop_new", "shop")).await, "host access");
         assert_denied(create_stack_config(&ci, "shop_new", "shop", "evil").await, "host access");
-        let request = RemoveConfigRequest { config: "shop_script".into() };
+        let request = RemoveConfigRequest { config: "shop_script".into(), may_remove_stack: false };
         assert!(config::remove(&ci, request).await.is_err());
         assert!(operator::check_volume(ci.client.as_ref(), &root.store.view(), "shop_a").is_err());
     }

@@ -102,9 +102,10 @@ async fn apply_step(root: &ControlContext, ci: &ControlContext, (call, stack, na
         Operation::RemoveService => {
             drop(service::remove(ci, RemoveServiceRequest { service: reference }).await)
         }
-        Operation::RemoveSecret => {
-            drop(secret::remove(ci, RemoveSecretRequest { secret: reference }).await)
-        }
+        Operation::RemoveSecret => drop(
+            secret::remove(ci, RemoveSecretRequest { secret: reference, may_remove_stack: false })
+                .await,
+        ),
         Operation::RemoveNetwork => {
             drop(network::remove(ci, RemoveNetworkRequest { network: reference }).await)
         }

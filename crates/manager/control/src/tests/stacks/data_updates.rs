@@ -63,7 +63,9 @@ async fn old_versions_are_removed() {
     }
     assert!(names::<Secret>(&context).len() <= 12, "{:?}", names::<Secret>(&context));
     service::remove(&context, RemoveServiceRequest { service: "a".into() }).await.unwrap();
-    secret::remove(&context, RemoveSecretRequest { secret: "key".into() }).await.unwrap();
+    secret::remove(&context, RemoveSecretRequest { secret: "key".into(), may_remove_stack: false })
+        .await
+        .unwrap();
     assert!(names::<Secret>(&context).is_empty());
 }
 

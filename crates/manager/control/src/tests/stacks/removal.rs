@@ -172,11 +172,43 @@ async fn removal_by_a_docker_client_keeps_the_variables() {
     let context = shop_with_data().await;
 
     service::remove(&context, RemoveServiceRequest { service: "shop_web".into() }).await.unwrap();
-    secret::remove(&context, RemoveSecretRequest { secret: "shop_key".into() }).await.unwrap();
-    config::remove(&context, RemoveConfigRequest { config: "shop_conf".into() }).await.unwrap();
+    secret::remove(
+        &context,
+        RemoveSecretRequest { secret: "shop_key".into(), may_remove_stack: false },
+    )
+    .await
+    .unwrap();
+    config::remove(
+        &context,
+        RemoveConfigRequest { config: "shop_conf".into(), may_remove_stack: false },
+    )
+    .await
+    .unwrap();
     network::remove(&context, RemoveNetworkRequest { network: "shop_net".into() }).await.unwrap();
 
     assert!(password(&context).await.is_some() && is_listed_as_removed(&context).await);
+}
+
+#[tokio::test]
+async fn removal_by_a_docker_client_keeps_the_secrets_under_other_names() {
+    let context = shop_with_data().await;
+    service::remove(&context, RemoveServiceRequest { service: "shop_web".into() }).await.unwrap();
+    let secrets = || Vec::from_iter(context.store.view().all::<Secret>().cloned());
+    let data = secrets()[0].spec.clone().unwrap().data;
+
+    // The second removal finds the kept version.
+    for _ in 0..2 {
+        let request =
+            RemoveSecretRequest { secret: secrets()[0].id.clone(), may_remove_stack: true };
+        secret::remove(&context, request).await.unwrap();
+
+        let [kept] = &secrets()[..] else { panic!("expected one secret") };
+        assert_eq!((kept.name(), &kept.spec.as_ref().unwrap().data), ("shop_key.old", &data));
+    }
+
+    let by_name = RemoveSecretRequest { secret: "shop_key.old".into(), may_remove_stack: true };
+    secret::remove(&context, by_name).await.unwrap();
+    assert!(secrets().is_empty());
 }
 
 #[tokio::test]

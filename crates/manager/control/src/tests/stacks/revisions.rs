@@ -154,7 +154,12 @@ async fn rollback_rejects_recreated_external_secret() {
     create().await.unwrap();
     deploy(&context, shop_with(|stack| stack.secrets[0].external = true)).await.unwrap();
     edit_web(&context, |spec| container(spec).secrets.clear()).await;
-    secret::remove(&context, RemoveSecretRequest { secret: "shop_key".into() }).await.unwrap();
+    secret::remove(
+        &context,
+        RemoveSecretRequest { secret: "shop_key".into(), may_remove_stack: false },
+    )
+    .await
+    .unwrap();
     create().await.unwrap();
     let error = roll_back(&context, 1).await.unwrap_err();
     assert_eq!(error, "secret shop_key was removed: deploy the stack again instead");

@@ -108,7 +108,8 @@ impl Kind for Secrets {
     }
 
     async fn remove(client: &Client, secret: String) -> Result<(), CallError> {
-        call!(client, remove_secret, RemoveSecretRequest { secret }).map(drop)
+        call!(client, remove_secret, RemoveSecretRequest { secret, may_remove_stack: false })
+            .map(drop)
     }
 }
 
@@ -152,6 +153,7 @@ impl Kind for Configs {
     }
 
     async fn remove(client: &Client, config: String) -> Result<(), CallError> {
-        call!(client, remove_config, RemoveConfigRequest { config }).map(drop)
+        call!(client, remove_config, RemoveConfigRequest { config, may_remove_stack: false })
+            .map(drop)
     }
 }
