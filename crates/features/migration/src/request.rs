@@ -1,18 +1,20 @@
 //! Queues moves in either direction.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use swarm_access::error::ApiError;
 use swarm_api::id::random_id;
 use swarm_api::object::Stored;
 use swarm_api::time::{UnixTime, to_std_or};
-use swarm_api::{MigrationSide, Service, StackMigration};
+use swarm_api::{MigrationSide, Service, StackMigration, Volume};
 use swarm_control::ControlContext;
 use swarm_raft_store::{Transaction, View};
 use swarm_rpc::migration_finding::Kind;
 use swarm_rpc::{
     ApplyMigrationRequest, ApplyMigrationResponse, UndoMigrationRequest, UndoMigrationResponse,
 };
+use swarm_spec::volume::accept::{self, Danger, EffectName};
 
 use crate::cluster::Presence;
 use crate::docker::spec;
@@ -109,6 +111,8 @@ pub(crate) async fn undo(
         if record::needs_copy(&migration) && !is_returning {
             let location = format!("stack {} stays here", migration.name());
             let reject = |error| ApiError::from(error).at(&location);
+
+            check_anonymous_volumes(context, &view, &migration)?;
 
             // A constraint that excludes the new host comes first, because its remedy deletes nothing.
             let mut located = migration.clone();
@@ -218,6 +222,33 @@ fn redirect(
 
     record::start(&mut migration, destination, NewMove::after(view, now));
     Ok(Some(migration))
+}
+
+/// Rejects an undo after which a service would start without the data in its anonymous volumes, which
+/// Docker cannot give to a task.
+fn check_anonymous_volumes(
+    context: &ControlContext,
+    view: &View,
+    migration: &StackMigration,
+) -> Result<(), ApiError> {
+    let volumes = view.all::<Volume>().filter_map(|volume| volume.anonymous.as_ref());
+    let returning = volumes.filter(|volume| {
+        migration.services.iter().any(|service| service.name == volume.service_name)
+    });
+
+    let mut names: BTreeSet<EffectName> =
+        returning.map(|volume| EffectName::new(Danger::LeftBehind, volume.target())).collect();
+    names.retain(|name| !context.acceptance.names.contains(name));
+    if names.is_empty() {
+        return Ok(());
+    }
+
+    let (stack, names) = (migration.name(), accept::format_list(&names));
+    let message = format!(
+        "stack {stack} stays here: it has data in anonymous volumes, which cannot return to Docker. \
+         Copy that data to a named volume of the stack, or add --accept {names}"
+    );
+    Err(ApiError::UnacceptedEffects(message, names))
 }
 
 /// Returns warnings about the changes that Docker will not get.

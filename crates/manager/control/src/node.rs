@@ -19,7 +19,7 @@ use swarm_api::volume::UNCONFIRMED_RECOVERY_LABEL;
 use swarm_identity::ca::revoke_certificate;
 use swarm_identity::hostname;
 use swarm_orchestrator::budget::CommitBudget;
-use swarm_orchestrator::volume::{rejoin_remedy, returned_node};
+use swarm_orchestrator::volume::{host_directory, rejoin_remedy, returned_node};
 use swarm_raft_store::{MemberState, Transaction, View};
 use swarm_rpc::prelude::*;
 use tokio::time::{sleep, timeout};
@@ -193,6 +193,7 @@ pub async fn remove(
             if !request.force {
                 check_not_ready(&node)?;
                 check_has_no_volumes(tx.view(), &node)?;
+                check_has_no_directories(tx.view(), &node)?;
                 check_not_awaited(tx.view(), &node)?;
             }
 
@@ -332,6 +333,26 @@ fn check_has_no_volumes(view: &View, node: &Node) -> Result<(), ApiError> {
         node.hostname(),
         first.name()
     )))
+}
+
+/// Rejects the removal of a node whose host directory a replica waits for. The replica would start
+/// on another node without that data.
+fn check_has_no_directories(view: &View, node: &Node) -> Result<(), ApiError> {
+    for service in node.host_directories.iter().filter_map(|d| view.by_name(&d.service_name)) {
+        let Some(spec) = Service::task_spec(service) else { continue };
+        let directories = host_directory::find([node].into_iter(), service, spec);
+
+        if let Some(directory) = directories.iter().find(|directory| directory.holds(spec)) {
+            return Err(ApiError::Conflict(format!(
+                "node {} has the data of service {} in {}: bring the node back and copy that \
+                 directory to another node, or use --force",
+                node.hostname(),
+                service.name(),
+                directory.path
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Rejects the removal of a node that volumes wait for after a recovery, because they would then

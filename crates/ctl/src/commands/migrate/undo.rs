@@ -9,6 +9,7 @@ use swarm_rpc::UndoMigrationRequest;
 use super::progress::DetachFlag;
 use crate::client::{Client, call};
 use crate::error::join_errors;
+use crate::input::accept::AcceptFlag;
 use crate::output;
 
 #[derive(Args, Debug)]
@@ -20,12 +21,15 @@ pub struct UndoFlags {
     #[arg(long)]
     force: bool,
     #[command(flatten)]
+    accept: AcceptFlag,
+    #[command(flatten)]
     detach: DetachFlag,
 }
 
 impl UndoFlags {
     /// Returns the stacks to Docker.
     pub async fn run(self, client: &Client) -> Result<()> {
+        let client = &self.accept.apply_to(client);
         let request = UndoMigrationRequest { stacks: self.stacks, force: self.force };
         let response = call!(client.with_migration_timeout(), undo_migration, request)?;
         for warning in &response.warnings {

@@ -68,6 +68,26 @@ async fn removal_revokes_node_and_orphans_tasks() {
     assert!(swarm_access::authorize::is_removed(&view, Id::new("w1")));
 }
 
+#[tokio::test]
+async fn removal_of_a_node_with_a_directory_in_use_needs_force() {
+    let context = test_context().await;
+    let mut spec = spec_with_port("db", 80, PublishMode::Ingress);
+    spec.mode = None;
+    let mount = swarm_spec::mount::parse_csv("type=bind,src=/srv/db,target=/data").unwrap();
+    spec.task.as_mut().unwrap().container.as_mut().unwrap().mounts.push(mount);
+    create_service(&context, spec).await.unwrap();
+    let mut node = node_with_role("w1", NodeRole::Worker, NodeState::NodeDown);
+    let directory = swarm_api::HostDirectory { service_name: "db".into(), path: "/srv/db".into() };
+    node.host_directories.push(directory);
+    add_node(&context, node).await;
+    let removal = |force| RemoveNodeRequest { node: "w1".into(), force };
+
+    let error = node::remove(&context, removal(false)).await.unwrap_err();
+
+    assert!(error.to_string().contains("data of service db in /srv/db"), "{error}");
+    node::remove(&context, removal(true)).await.unwrap();
+}
+
 #[tokio::test(start_paused = true)]
 async fn manager_must_be_demoted_before_removal() {
     let context = test_context().await;
