@@ -167,6 +167,12 @@ impl Request {
             }
         };
 
+        // hyper omits the length of an empty body, for which Google's servers respond with 411. See
+        // RFC 9110, section 8.6.
+        if bytes.is_empty() && matches!(head.method, Method::POST | Method::PUT | Method::PATCH) {
+            head.headers.insert(CONTENT_LENGTH, HeaderValue::from(0));
+        }
+
         for _ in 0..=MAX_REDIRECTS {
             let response = send_once(&client, head.clone(), bytes.clone().into(), deadline).await?;
             let location = match redirect_location(&response) {

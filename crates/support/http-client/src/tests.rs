@@ -65,6 +65,19 @@ async fn body_does_not_follow_a_redirect_to_another_origin() {
 }
 
 #[tokio::test]
+async fn empty_body_has_a_length_if_the_method_expects_content() {
+    let server = Server::start(None).await;
+    let url = format!("{}/200", server.origin);
+    let client = Client::new(&url, direct()).unwrap();
+
+    for method in [Method::POST, Method::PUT, Method::PATCH, Method::GET] {
+        client.request(method, &url).send().await.unwrap();
+    }
+
+    assert_eq!(server.received("content-length: 0"), [true, true, true, false]);
+}
+
+#[tokio::test]
 async fn link_receives_credentials_only_by_delegation() {
     let server = Server::start(None).await;
     let link = format!("{}/302/{}/200", server.alias, server.origin);

@@ -91,9 +91,7 @@ impl Registry {
         // Close the session, which makes the registry verify the digest.
         let mut location = self.upload_location(&response)?;
         location.query_pairs_mut().append_pair("digest", digest);
-        self.send(self.http.request(Method::PUT, location).header(CONTENT_LENGTH, 0))
-            .await
-            .map(drop)
+        self.send(self.http.request(Method::PUT, location)).await.map(drop)
     }
 
     /// Uploads a manifest or index under the tag or digest `name`, or under the reference's tag if
