@@ -68,7 +68,7 @@ impl Registry {
 
 /// Returns the query string of the next page. The rest of the link is ignored, because it could
 /// point to another host.
-fn next_query(url: &Url, headers: &HeaderMap) -> Option<String> {
+pub(super) fn next_query(url: &Url, headers: &HeaderMap) -> Option<String> {
     let links = headers.get(LINK)?.to_str().ok()?;
     let link = links.split(',').find(|link| link.replace('"', "").contains("rel=next"))?;
 

@@ -1,10 +1,10 @@
 //! Lists and resolves the tags of a repository.
 
 use serde::Deserialize;
-use swarm_http_client::header::LINK;
 use swarm_reference::ImageRef;
 
 use super::Registry;
+use super::referrers::next_query;
 use crate::error::{ImageError, Limit, Result};
 use crate::json::{MAX_JSON_SIZE, parse_json};
 
@@ -27,8 +27,7 @@ impl Registry {
         Ok(digest)
     }
 
-    /// Returns all tags. The next page is requested by the last tag instead of by the URL in
-    /// the `Link` header, which could point to another host.
+    /// Returns all tags. The cursor of the next page is opaque: ECR's is a token instead of a tag.
     pub(crate) async fn list_tags(&self) -> Result<Vec<String>> {
         let over_limit = || ImageError::LimitExceeded {
             subject: format!("the tag list of {}", self.reference.familiar_name()),
@@ -36,24 +35,26 @@ impl Registry {
         };
 
         let mut tags: Vec<String> = Vec::new();
+        let mut query = String::new();
         while tags.len() <= MAX_TAGS {
-            let query = tags.last().map(|last| format!("?last={last}")).unwrap_or_default();
             let request = self.http.get(format!("{}/tags/list{query}", self.url));
             let response = self.send(request.timeout(self.request_timeout)).await?;
-            let has_next_page = response.headers().contains_key(LINK);
+            let next = next_query(response.url(), response.headers());
 
             let body = self.read_body(response, MAX_JSON_SIZE).await?;
             let page: TagPage = parse_json(&body.ok_or_else(over_limit)?, "tag list")?;
             let page = page.tags.unwrap_or_default();
             for tag in &page {
-                // A tag becomes part of the next URL and of image references, so it must be valid.
+                // A tag becomes part of image references, so it must be valid.
                 ImageRef::parse(&format!("{}:{tag}", self.reference.familiar_name()))?;
             }
 
-            let is_last_page = page.is_empty() || !has_next_page;
+            let next = next.filter(|_| !page.is_empty());
             tags.extend(page);
-            if is_last_page && tags.len() <= MAX_TAGS {
-                return Ok(tags);
+            match next {
+                Some(next) => query = format!("?{next}"),
+                None if tags.len() <= MAX_TAGS => return Ok(tags),
+                None => break,
             }
         }
 
