@@ -27,12 +27,6 @@ use crate::mounts::{STAGING_ROOT, set_mount_flags, staged};
 const NO_SYMLINKS: MsFlags = MsFlags::from_bits_retain(256);
 /// Files needed to resolve host names.
 const RESOLVER_FILES: [&str; 2] = ["/etc/resolv.conf", "/etc/hosts"];
-/// Locations of the trusted certificates on common distributions.
-const CA_BUNDLES: [&str; 3] = [
-    "/etc/ssl/certs/ca-certificates.crt",
-    "/etc/pki/tls/certs/ca-bundle.crt",
-    "/etc/ssl/ca-bundle.pem",
-];
 
 /// A directory that remains accessible.
 #[derive(Debug)]
@@ -180,16 +174,15 @@ fn switch_user(id: u32) -> nix::Result<()> {
     nix::sys::prctl::set_dumpable(false)
 }
 
-/// Returns the possible locations of the system's trusted certificates, in order of precedence.
-/// Those that exist are also available to a confined process that may use the network.
-pub fn ca_bundles() -> impl Iterator<Item = PathBuf> {
-    let configured = std::env::var_os("SSL_CERT_FILE").map(PathBuf::from);
-    configured.into_iter().chain(CA_BUNDLES.map(PathBuf::from))
+/// Returns the file with the system's trusted certificates, which rustls finds in the same way. It is
+/// also available to a confined process that may use the network.
+pub fn ca_bundle() -> Option<PathBuf> {
+    openssl_probe::probe().cert_file
 }
 
 fn read_network_files() -> Vec<(PathBuf, Vec<u8>)> {
     let mut files = Vec::new();
-    for path in RESOLVER_FILES.map(PathBuf::from).into_iter().chain(ca_bundles()) {
+    for path in RESOLVER_FILES.map(PathBuf::from).into_iter().chain(ca_bundle()) {
         if let Ok(contents) = fs::read(&path) {
             files.push((path, contents));
         }

@@ -68,7 +68,7 @@ pub fn configure_clone(credentials: Option<&Credentials>) -> Result<Git, SourceE
 /// files outside the sandbox.
 fn trust_settings(ca_pem: &str) -> Result<String, SourceError> {
     let bundle = if ca_pem.is_empty() {
-        swarm_confine::ca_bundles().find(|path| path.is_file())
+        swarm_confine::ca_bundle()
     } else {
         write_private("ca.pem", ca_pem)?;
         Some(Path::new(HOME).join("ca.pem"))
