@@ -57,7 +57,9 @@ fn download(
         _ => (backup.id.clone(), DATA_DIR),
     };
 
-    let args = ["restore", "--no-lock", "--sparse", "--target", target, &source];
+    // restic removes each attribute that the snapshot lacks, and SELinux forbids removing its label.
+    let keep_label = "--exclude-xattr=security.selinux";
+    let args = ["restore", "--no-lock", "--sparse", keep_label, "--target", target, &source];
     let mut restic = Restic::start(repository, &args)?;
     while let Some(line) = restic.next_line()? {
         match line {
