@@ -135,8 +135,8 @@ fn standalone_container_details_are_hidden_from_restricted_clients() {
 }
 
 /// Starts the service `bank_db`, and returns the ID of its container. [`MARKER`] is in a secret, in
-/// the arguments of a process, in a file name, in the output of the health check, and in the
-/// variables and the command of the image.
+/// the arguments of a process, in a file name, in the output of the health check, in the variables
+/// and the command of the image, and in the variables and the hook of the service.
 fn start_service_with_secrets(fixture: &Fixture) -> String {
     let dockerfile = format!(
         "FROM busybox\nENV LICENSE={MARKER}\nHEALTHCHECK --interval=1s CMD cat /run/secrets/bank_key\n\
@@ -151,7 +151,7 @@ fn start_service_with_secrets(fixture: &Fixture) -> String {
     let create = format!(
         "swarmctl build -t bank/db bank && echo {MARKER} | swarmctl secret create {label} bank_key - \
          && swarmctl service create -d --name bank_db {label} --secret bank_key -e TIER=data \
-         --stop-signal KILL bank/db"
+         -e PASSWORD={MARKER} --post-start 'true {MARKER}' --stop-signal KILL bank/db"
     );
     fixture.shell(&create).ok();
     fixture.cluster.wait_running("m1", "bank_db", 1);
@@ -161,10 +161,13 @@ fn start_service_with_secrets(fixture: &Fixture) -> String {
 /// Creates the service `bank_sick`, whose health check prints [`MARKER`] and fails. Returns the ID of
 /// its container.
 fn fail_health_check(fixture: &Fixture) -> String {
-    let create = "swarmctl service create -q --name bank_sick --secret bank_key \
-        --label com.docker.stack.namespace=bank --restart-condition none --stop-signal KILL \
-        --health-cmd 'cat /run/secrets/bank_key; exit 7' --health-interval 100ms bank/db";
-    let outcome = fixture.shell(create);
+    let create = format!(
+        "swarmctl service create -q --name bank_sick --secret bank_key \
+         --label com.docker.stack.namespace=bank --restart-condition none --stop-signal KILL \
+         --health-cmd 'echo {MARKER}; exit 7' --health-interval 100ms \
+         bank/db sh -c 'true {MARKER}; exec sleep 1000'"
+    );
+    let outcome = fixture.shell(&create);
     assert!(outcome.stderr.contains("unhealthy container: exit code 7"), "{outcome:#?}");
     assert!(outcome.stderr.contains(&format!("| health check: {MARKER}")), "{outcome:#?}");
 
@@ -198,8 +201,17 @@ fn data_from_inside_a_container_needs_the_right_to_exec() {
     }
 
     let inspect = fixture.read_only.get(&format!("/containers/{id}/json")).unwrap().body;
-    assert!(inspect["Config"]["Env"].to_string().contains("TIER=data"), "{inspect}");
+    assert!(inspect["Config"]["Env"].to_string().contains("TIER=<redacted>"), "{inspect}");
     assert_eq!(inspect["State"]["Health"]["Status"], "healthy");
+
+    for line in ["service inspect bank_db", "config inspect --pretty bank_conf"] {
+        assert!(fixture.ctl("bank", line).ok().contains(MARKER), "{line}");
+    }
+    for line in ["service logs bank_db", &format!("logs {id}")] {
+        fixture.ctl("bank", line).ok();
+        assert!(!fixture.ctl("viewer", line).ok().contains(MARKER), "{line}");
+        assert!(fixture.ctl("shop", line).failure().contains("client shop"), "{line}");
+    }
 }
 
 /// Runs the commands that show a service or its container, as a client without rights in `bank`.
@@ -211,7 +223,8 @@ fn assert_commands_hide_marker(fixture: &Fixture, client: &str, service: &str, i
         "secret inspect bank_key",
         format!("service inspect {service}").as_str(),
         format!("service ps --no-trunc {service}").as_str(),
-        format!("service logs {service}").as_str(),
+        format!("service history {service}").as_str(),
+        "config inspect --pretty bank_conf",
         "system df -v",
     ] {
         let output = fixture.ctl(client, line).ok();
@@ -240,7 +253,7 @@ fn volume_credentials_are_redacted_and_survive_operator_update() {
     let create = format!(
         "swarmctl volume create --opt {} shop_v && swarmctl service create -d --name shop_web \
          --label com.docker.stack.namespace=shop \
-         --mount type=volume,src=shop_v,dst=/v,volume-opt={} busybox sleep 1000",
+         --mount type=volume,src=shop_v,dst=/v,volume-opt={} -e KEY=sesame busybox sleep 1000",
         options.join(" --opt "),
         options.join(",volume-opt=")
     );
@@ -268,6 +281,7 @@ fn volume_credentials_are_redacted_and_survive_operator_update() {
     }
     let stored = fixture.admin.get("/services/shop_web").unwrap().body;
     assert!(stored["Spec"].to_string().contains(MARKER), "{stored}");
+    assert!(stored["Spec"].to_string().contains("KEY=sesame"), "{stored}");
 }
 
 #[test]

@@ -23,24 +23,25 @@ pub struct Routers {
     pub full: Router,
     pub read_only: Router,
     /// Builds a router that acts on behalf of an authenticated user.
-    pub per_user: Arc<dyn Fn(User) -> Router + Send + Sync>,
+    pub per_user: Arc<dyn Fn(User, Access) -> Router + Send + Sync>,
 }
 
 impl Routers {
     /// Selects the router for a connection. `access` is an upper bound on the permissions of
     /// `user`.
     pub fn select(self, access: Access, user: Option<User>) -> Router {
-        let is_viewer = user.as_ref().is_some_and(|user| user.client.role() == ClientRole::Viewer);
-        let is_read_only = access == Access::ReadOnly || is_viewer;
+        let Some(user) = user else {
+            return if access == Access::ReadOnly { self.read_only } else { self.full };
+        };
 
-        match user {
-            Some(user) if is_read_only => {
-                // Attach the user so that denied requests can be attributed.
-                Router::new().fallback_service(self.read_only).layer(Extension(user))
-            }
-            None if is_read_only => self.read_only,
-            None => self.full,
-            Some(user) => (self.per_user)(user),
-        }
+        let read_only = match (user.client.role(), access) {
+            (ClientRole::Viewer, _) | (ClientRole::Admin, Access::ReadOnly) => self.read_only,
+            // The shared router would show the operator the logs of all stacks.
+            (ClientRole::Operator, Access::ReadOnly) => (self.per_user)(user.clone(), access),
+            (_, Access::Full) => return (self.per_user)(user, access),
+        };
+
+        // Attach the user so that denied requests can be attributed.
+        Router::new().fallback_service(read_only).layer(Extension(user))
     }
 }

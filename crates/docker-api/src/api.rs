@@ -109,7 +109,7 @@ pub struct Api {
     events: EventBus,
     execs: Execs,
     service_cache: ServiceCache,
-    /// Separate cache for restricted callers, which receive redacted specs.
+    /// Separate cache for read-only callers, which receive redacted specs.
     redacted_service_cache: ServiceCache,
     /// Whether this instance serves read-only connections.
     is_read_only: bool,
@@ -284,9 +284,13 @@ impl Api {
         &self.execs
     }
 
-    /// Returns the cache of serialized services for the caller's access level.
-    pub fn service_cache(&self) -> &ServiceCache {
-        if self.is_restricted() { &self.redacted_service_cache } else { &self.service_cache }
+    /// Returns the cache of serialized services for the caller's access level. Operators have none,
+    /// because each of them reads the values of other stacks.
+    pub fn service_cache(&self) -> Option<&ServiceCache> {
+        if self.is_read_only {
+            return Some(&self.redacted_service_cache);
+        }
+        (!self.is_restricted()).then_some(&self.service_cache)
     }
 
     /// Returns information about the daemon and its host.

@@ -37,7 +37,11 @@ impl Api {
     }
 
     /// Returns a container and its task if `user` is allowed to restart its service.
-    fn authorized_task(&self, user: &User, container: &str) -> Result<(ContainerState, Arc<Task>)> {
+    pub fn authorized_task(
+        &self,
+        user: &User,
+        container: &str,
+    ) -> Result<(ContainerState, Arc<Task>)> {
         let state = self
             .engine()
             .inspect(container)

@@ -110,9 +110,10 @@ impl ApiServer {
 
         let full = router(api.clone());
         let read_only = router(api.to_read_only());
-        let per_user = Arc::new(move |user: User| {
+        let per_user = Arc::new(move |user: User, access: Access| {
             let client = client_factory(&user);
-            router(api.for_user(user, client))
+            let api = api.for_user(user, client);
+            router(if access == Access::ReadOnly { api.to_read_only() } else { api })
         });
 
         Self { routers: Routers { full, read_only, per_user }, mutations, shutdown }

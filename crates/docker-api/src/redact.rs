@@ -2,22 +2,23 @@
 //! operators).
 //!
 //! Data from inside a container needs the right to `exec` into it ([`Api::may_exec`]): the command
-//! line, the variables of the image, and the log of the health check. Names, labels, networks, state
+//! line, the values of the variables, and the log of the health check. Names, labels, networks, state
 //! and statistics are visible, because proxies and monitoring need them. So are the logs of a task,
-//! and the variables that its service's spec sets.
+//! except to the operators of other stacks.
 //!
-//! Build containers are hidden. For volume options, see [`swarm_spec::volume_credentials`].
+//! Build containers are hidden. For the objects of the cluster, see [`swarm_spec::redact`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::http::StatusCode;
-use serde_json::json;
+use serde_json::{Value, json};
 use swarm_docker_types::container::ContainerInspect;
 use swarm_docker_types::image::ImageInspect;
 use swarm_docker_types::plugin::Plugin;
 use swarm_engine::{ContainerState, Owner};
 use swarm_spec::log_driver::credentials;
+use swarm_spec::redact::{Visibility, values};
 
 use crate::api::Api;
 use crate::error::{Error, Result};
@@ -29,10 +30,21 @@ impl Api {
         !(self.is_restricted() && container.is_build())
     }
 
-    /// Returns a 403 error if a restricted caller asks for the logs of a standalone container.
+    /// Returns how much of a response of the managers the caller may read. The managers have already
+    /// redacted it for an operator, but a read-only caller shares the daemon's own client.
+    pub fn visibility(&self) -> Visibility {
+        if self.is_read_only() { Visibility::Names } else { Visibility::All }
+    }
+
+    /// Returns a 403 error if a restricted caller asks for the logs of a standalone container, or an
+    /// operator for those of another stack.
     pub fn ensure_can_read_logs(&self, container: &ContainerState) -> Result<()> {
-        if !self.is_restricted() || container.owner() == Owner::Task {
+        if !self.is_restricted() {
             return Ok(());
+        }
+        if container.owner() == Owner::Task {
+            let Some(operator) = self.user() else { return Ok(()) };
+            return self.authorized_task(operator, &container.id).map(drop);
         }
 
         let name = &container.name;
@@ -55,8 +67,8 @@ impl Api {
         task_inspect(inspect);
         if !self.may_exec(container) {
             remove_contents(inspect);
-            // Proxies such as nginx-proxy read their settings from the variables of a service.
             inspect.config.env.clone_from(&container.spec().env);
+            values::redact_env(&mut inspect.config.env);
         }
     }
 
@@ -97,13 +109,11 @@ fn remove_mounts_and_log_options(inspect: &mut ContainerInspect) {
     }
 }
 
-/// Removes the volume driver options and the log credentials of a task container.
+/// Removes the volume driver options, the backup commands and the log credentials of a task
+/// container.
 fn task_inspect(inspect: &mut ContainerInspect) {
     if let Some(config) = inspect.host_config.pointer_mut("/LogConfig/Config") {
-        let mut options: BTreeMap<String, String> =
-            serde_json::from_value(config.take()).unwrap_or_default();
-        credentials::redact_options(&mut options);
-        *config = json!(options);
+        redact_map(config, credentials::redact_options);
     }
 
     let mounts = inspect.host_config.get_mut("Mounts").and_then(|mounts| mounts.as_array_mut());
@@ -111,7 +121,16 @@ fn task_inspect(inspect: &mut ContainerInspect) {
         if let Some(options) = mount.pointer_mut("/VolumeOptions/DriverConfig/Options") {
             *options = json!({});
         }
+        if let Some(labels) = mount.pointer_mut("/VolumeOptions/Labels") {
+            redact_map(labels, values::redact_volume_labels);
+        }
     }
+}
+
+fn redact_map(value: &mut Value, redact: fn(&mut BTreeMap<String, String>)) {
+    let mut map = serde_json::from_value(value.take()).unwrap_or_default();
+    redact(&mut map);
+    *value = json!(map);
 }
 
 /// Redacts the inspect response of an image, which may have been committed from a standalone

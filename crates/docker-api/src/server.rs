@@ -245,7 +245,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("socket");
         let listener = UnixListener::bind(&path).unwrap();
-        let per_user = Arc::new(|_| Router::new());
+        let per_user = Arc::new(|_, _| Router::new());
         let routes = Routers { full: routes.clone(), read_only: routes, per_user };
         let cancel = CancellationToken::new();
         let socket = UnixSocketListener { listener, access: Access::Full };

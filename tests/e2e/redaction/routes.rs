@@ -13,6 +13,9 @@ use super::{Fixture, MARKER, past_events_path};
 /// A registry that refuses connections, for the routes that would otherwise contact Docker Hub.
 const CLOSED_REGISTRY: &str = "127.0.0.1:1";
 
+/// The start of [`MARKER`] as the Docker API encodes the data of a config.
+const BASE64_MARKER: &str = "aHVudGVyMm1hcmtl";
+
 /// A row of the route table.
 struct Route {
     method: String,
@@ -60,17 +63,17 @@ pub(super) fn assert_all_hide_marker(fixture: &Fixture, services: &[(&str, &str)
         for (method, path, role) in &requests {
             let response = caller.send(fixture, method, path);
             let context = format!("{caller:?}: {method} {path}: {response}");
-            assert!(!response.contains(MARKER), "{context}");
+            assert!(!response.contains(MARKER) && !response.contains(BASE64_MARKER), "{context}");
 
             // A 200 shows that the request has reached its object.
-            if let Some(status) = caller.expected_status(role) {
+            if let Some(status) = caller.expected_status(role, path) {
                 assert!(response.starts_with(&format!("HTTP/1.1 {status}")), "{context}");
             }
         }
     }
 }
 
-/// Creates the clients' TLS files, a config, and a volume and a plugin that contain [`MARKER`].
+/// Creates the clients' TLS files, and a config, a volume and a plugin that contain [`MARKER`].
 fn create_other_objects(fixture: &Fixture) {
     let plugin = fixture.home.path().join("plugin");
     let config = json!({
@@ -80,11 +83,15 @@ fn create_other_objects(fixture: &Fixture) {
     fs::create_dir_all(plugin.join("rootfs")).expect("failed to create the plugin's directory");
     fs::write(plugin.join("config.json"), config.to_string()).expect("failed to write its config");
 
-    let options = format!("--opt type=tmpfs --opt device=tmpfs --opt o=password={MARKER}");
+    let label = "--label com.docker.stack.namespace=bank";
+    let options = format!(
+        "--opt type=tmpfs --opt device=tmpfs --opt o=password={MARKER} \
+         --label swarm.backup.before={MARKER}"
+    );
     for line in [
         "swarmctl client create --role viewer --output viewer-tls viewer-tls",
         "swarmctl client create --role operator --stack shop --output shop-tls shop-tls",
-        "echo public | swarmctl config create --label com.docker.stack.namespace=bank bank_conf -",
+        format!("echo {MARKER} | swarmctl config create {label} bank_conf -").as_str(),
         "swarmctl plugin create storage plugin",
         format!("swarmctl volume create {options} bank_data").as_str(),
     ] {
@@ -150,8 +157,9 @@ impl Route {
 
 impl Caller {
     /// Returns the status for a route with `role`, or `None` if it depends on the request's body.
-    fn expected_status(self, role: &str) -> Option<u16> {
+    fn expected_status(self, role: &str, path: &str) -> Option<u16> {
         match role {
+            "Viewer" if self == Self::Operator && path.contains("/logs?") => Some(403),
             "Viewer" => Some(200),
             "Operator(Managers)" | "Operator(Images)" if self == Self::Operator => None,
             _ => Some(403),

@@ -12,6 +12,7 @@ services:
     ports: ["8080:80"]
     x-http: shop.test/cart:80
     configs: [site]
+    environment: {API_KEY: sesame}
     secrets: [{source: password, x-env: DB_PASSWORD}]
     post_start: [{command: touch /tmp/ready}]
   db:

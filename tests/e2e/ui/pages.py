@@ -106,12 +106,14 @@ def visit_pages(page, role, linked_pages):
     pages = [(re.sub(r"\W+", "-", entry[0]).strip("-") or "start", *entry) for entry in PAGES + FORM_PAGES * (role != "viewer")]
     for index, (name, path, text, roles) in enumerate(pages + linked_pages):
         go(page, path)
-        expect(page.locator("main")).to_contain_text(text)
+        is_hidden = role == "viewer" and path == "/config/shop_site"
+        expect(page.locator("main")).to_contain_text("Only users who may change" if is_hidden else text)
         expect(page.locator(".object-panel:empty")).to_have_count(0)
         if roles is not None or role == "viewer":
             controls = expect(page.locator(CONTROLS), f"{role}: {path}")
             (controls.not_to_have_count if role in (roles or ()) else controls.to_have_count)(0)
         assert CANARY not in page.content() or (role, name) == ("admin", "container"), f"{role}: {path}"
+        assert role != "viewer" or "sesame" not in page.content(), path
         sample = [LAYOUTS[index % len(LAYOUTS)]] if role == "admin" else []
         check_page(page, f"{role}-{name}", LAYOUTS if SCREENSHOT_DIR else sample)
     page.set_viewport_size(DESKTOP)

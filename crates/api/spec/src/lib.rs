@@ -16,6 +16,7 @@ pub mod kernel;
 pub mod log_driver;
 pub mod mount;
 pub mod permission;
+pub mod redact;
 pub mod resource;
 pub mod route;
 pub mod runnable;

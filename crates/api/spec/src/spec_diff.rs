@@ -13,7 +13,7 @@ use swarm_api::{
 };
 
 /// Path prefix of a service's environment variables, which are compared by name.
-pub const ENV_PREFIX: &str = "task.container.env.";
+const ENV_PREFIX: &str = "task.container.env.";
 /// Maximum length of a reported value, in bytes.
 const MAX_VALUE_BYTES: usize = 512;
 const DURATION_TYPE: &str = ".google.protobuf.Duration";

@@ -7,15 +7,16 @@ use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint};
 use prost_types::field_descriptor_proto::Type;
 use prost_types::{DescriptorProto, FieldDescriptorProto};
-use swarm_api::ServiceSpec;
+use swarm_api::{ServiceSpec, Task};
 
-use crate::volume_credentials::redacted_spec;
+use crate::redact::{self, Visibility};
 
-const SAMPLE_TEXT: &[u8] = b"https://user:password@example.com";
+const SAMPLE_TEXT: &[u8] = b"URL=https://user:password@example.com";
 
 /// A line of `service_fields.txt`.
 struct Class {
-    is_redacted: bool,
+    /// The least visibility that shows the field.
+    visibility: Visibility,
     map_key: &'static str,
 }
 
@@ -27,14 +28,14 @@ fn classes() -> BTreeMap<&'static str, Class> {
         }
 
         let columns: Vec<_> = line.split_whitespace().collect();
-        let [name, visibility @ ("public" | "redacted"), ..] = columns[..] else {
-            panic!("invalid line in service_fields.txt: {line}");
+        let visibility = match columns[1..] {
+            ["public", ..] => Visibility::Names,
+            ["value", ..] => Visibility::Values,
+            ["redacted", ..] => Visibility::All,
+            _ => panic!("invalid line in service_fields.txt: {line}"),
         };
-        let class = Class {
-            is_redacted: visibility == "redacted",
-            map_key: columns.get(2).copied().unwrap_or("key"),
-        };
-        classes.insert(name, class);
+        let class = Class { visibility, map_key: columns.get(2).copied().unwrap_or("key") };
+        classes.insert(columns[0], class);
     }
     classes
 }
@@ -160,10 +161,15 @@ fn exactly_the_listed_fields_are_redacted() {
 
         let spec = field.sample_spec(class.map_key);
         assert_ne!(spec, ServiceSpec::default(), "{name}");
+        let levels = [Visibility::Names, Visibility::Values, Visibility::All];
         assert_eq!(
-            redacted_spec(&spec) != spec,
-            class.is_redacted,
-            "`redact_service` in volume_credentials.rs and service_fields.txt disagree on {name}"
+            levels.into_iter().find(|level| redact::spec(&spec, *level) == spec),
+            Some(class.visibility),
+            "redact.rs and service_fields.txt disagree on {name}"
         );
+
+        let mut task = Task { spec: spec.task.clone().map(Into::into), ..Task::default() };
+        redact::task(&mut task, Visibility::Names);
+        assert_eq!(task.spec.as_deref(), redact::spec(&spec, Visibility::Names).task.as_ref());
     }
 }

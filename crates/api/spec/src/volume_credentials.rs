@@ -9,9 +9,7 @@ use std::collections::BTreeMap;
 
 pub use swarm_api::REDACTED;
 use swarm_api::mount::is_local_driver;
-use swarm_api::{Mount, Service, ServiceSpec, Task};
-
-use crate::log_driver::credentials as log_credentials;
+use swarm_api::{Mount, ServiceSpec};
 
 /// Mount options that never carry a credential.
 const PUBLIC_OPTIONS: &str = "\
@@ -58,52 +56,6 @@ pub fn redact_options(driver: &str, options: &mut BTreeMap<String, String>) {
     for (key, value) in options {
         if !is_local_driver(driver) || !is_public(key, value) {
             REDACTED.clone_into(value);
-        }
-    }
-}
-
-/// Redacts the current, previous and historical specs of a service, including their log drivers and
-/// routes.
-pub fn redact_service(service: &mut Service) {
-    crate::route::redact_routes(service);
-
-    let history = service.history.iter_mut().map(|revision| &mut revision.spec);
-    let specs = [&mut service.spec, &mut service.previous_spec].into_iter().chain(history);
-    for spec in specs.flatten() {
-        for mount in mounts_mut(spec) {
-            redact_options(&mount.volume_driver, &mut mount.volume_driver_opts);
-        }
-        if let Some(driver) = spec.task.as_mut().and_then(|task| task.log_driver.as_mut()) {
-            log_credentials::redact(driver);
-        }
-    }
-}
-
-/// Returns a spec without any of the credentials that [`redact_service`] may hide.
-pub fn redacted_spec(spec: &ServiceSpec) -> ServiceSpec {
-    let mut service = Service { previous_spec: Some(spec.clone()), ..Service::default() };
-    redact_service(&mut service);
-    service.previous_spec.unwrap_or_default()
-}
-
-/// Redacts the spec of a task.
-pub fn redact_task(task: &mut Task) {
-    if let Some(annotations) = &mut task.service_annotations {
-        crate::route::redact_user_labels(&mut annotations.labels);
-    }
-
-    // Mutable access copies the spec that the tasks share, so it is taken only to change something.
-    let Some(spec) = &mut task.spec else { return };
-    if spec.log_driver.iter().any(log_credentials::has_credentials) {
-        spec.log_driver.iter_mut().for_each(log_credentials::redact);
-    }
-
-    let mut mounts = spec.container.iter().flat_map(|container| &container.mounts);
-    if mounts.any(|mount| !mount.volume_driver_opts.is_empty())
-        && let Some(container) = &mut spec.container
-    {
-        for mount in &mut container.mounts {
-            redact_options(&mount.volume_driver, &mut mount.volume_driver_opts);
         }
     }
 }

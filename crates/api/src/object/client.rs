@@ -44,6 +44,12 @@ impl ApiClient {
         self.may_restart_object(annotations) && self.may_change(stack::namespace(annotations))
     }
 
+    /// Returns whether the client may read the logs of the service with these annotations. Reading
+    /// is the purpose of a viewer, whereas an operator is often a pipeline for one stack.
+    pub fn may_read_logs(&self, annotations: Option<&Annotations>) -> bool {
+        self.role() != ClientRole::Operator || self.may_restart_object(annotations)
+    }
+
     /// Describes the client's permissions, as a phrase that follows "may" in error messages.
     pub fn describe_permissions(&self) -> String {
         let changeable: Vec<&str> =

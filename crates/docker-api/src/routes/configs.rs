@@ -10,6 +10,7 @@ use swarm_rpc::{
     CreateConfigRequest, ErrorReason, GetConfigRequest, ListConfigsRequest, RemoveConfigRequest,
     UpdateConfigRequest,
 };
+use swarm_spec::redact;
 
 use crate::api::Api;
 use crate::error::{Error, Result};
@@ -26,7 +27,12 @@ pub async fn list(State(api): State<Api>, query: Query) -> Result<Json<Vec<Confi
     };
     let response =
         call!(api, list_configs, ListConfigsRequest { filters: Some(list_filters), cursor: None })?;
-    Ok(Json(response.configs.iter().map(to_json).collect()))
+    Ok(Json(response.configs.into_iter().map(|config| to_response(&api, config)).collect()))
+}
+
+fn to_response(api: &Api, mut config: swarm_api::Config) -> Config {
+    redact::config(&mut config, api.visibility());
+    to_json(&config)
 }
 
 /// `POST /configs/create`
@@ -42,7 +48,7 @@ pub async fn create(State(api): State<Api>, body: Fields) -> Result<(StatusCode,
 /// `GET /configs/{id}`
 pub async fn inspect(State(api): State<Api>, Path(config): Path<String>) -> Result<Json<Config>> {
     let response = call!(api, get_config, GetConfigRequest { config })?;
-    Ok(Json(to_json(&response.config.unwrap_or_default())))
+    Ok(Json(to_response(&api, response.config.unwrap_or_default())))
 }
 
 /// `POST /configs/{id}/update`

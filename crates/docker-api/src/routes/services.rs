@@ -19,7 +19,7 @@ use swarm_rpc::{
     CreateServiceRequest, GetServiceRequest, ListNetworksRequest, ListServicesRequest, LogSelector,
     RemoveServiceRequest, UpdateServiceRequest,
 };
-use swarm_spec::volume_credentials::redact_service;
+use swarm_spec::redact;
 
 use super::distribution::keep_deployed_digest;
 use super::networks::local;
@@ -71,8 +71,8 @@ pub async fn list(State(api): State<Api>, query: Query) -> Result<Response> {
     let response = call!(api, list_services, request.clone())?;
 
     let cache = api.service_cache();
-    let cached: Vec<_> =
-        response.services.into_iter().map(|service| (cache.get(&service), service.id)).collect();
+    let lookup = |service: Service| (cache.and_then(|cache| cache.get(&service)), service.id);
+    let cached: Vec<_> = response.services.into_iter().map(lookup).collect();
     let uncached_ids: Vec<&String> =
         cached.iter().filter(|(json, _)| json.is_none()).map(|(_, id)| id).collect();
     let fetched = fetch_and_cache(&api, request, &uncached_ids).await?;
@@ -109,10 +109,8 @@ async fn fetch(
         request.filters = Some(Filters { ids, ..Filters::default() });
     }
     let mut services = call!(api, list_services, request)?.services;
-    if api.is_restricted() {
-        for service in &mut services {
-            redact_service(service);
-        }
+    for service in &mut services {
+        redact::service(service, api.visibility());
     }
     Ok(services)
 }
@@ -138,7 +136,9 @@ async fn fetch_and_cache(
         list::write_json(&mut buffer, &submitted::service(&service, &networks, Defaults::Omit));
         let json: Arc<str> = String::from_utf8_lossy(&buffer).into();
 
-        api.service_cache().insert(&service, &json);
+        if let Some(cache) = api.service_cache() {
+            cache.insert(&service, &json);
+        }
         serialized.insert(service.id, json);
     }
     Ok(serialized)
@@ -161,9 +161,7 @@ fn append_service(out: &mut Vec<u8>, json: &str, counts: Option<&ServiceCounts>)
 async fn find(api: &Api, reference: &str) -> Result<Service> {
     let request = GetServiceRequest { service: reference.to_owned() };
     let mut service = call!(api, get_service, request)?.service.unwrap_or_default();
-    if api.is_restricted() {
-        redact_service(&mut service);
-    }
+    redact::service(&mut service, api.visibility());
     Ok(service)
 }
 

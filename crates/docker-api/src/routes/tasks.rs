@@ -11,7 +11,7 @@ use swarm_docker_types::submitted::TaskTemplates;
 use swarm_docker_types::task::{self as json, parse_state};
 use swarm_rpc::{GetNodeRequest, GetServiceRequest, GetTaskRequest, ListTasksRequest, LogSelector};
 use swarm_spec::filter::FilterSet;
-use swarm_spec::volume_credentials::redact_task;
+use swarm_spec::redact;
 
 use crate::api::Api;
 use crate::error::{Error, Result};
@@ -38,10 +38,8 @@ pub async fn list(State(api): State<Api>, query: Query) -> Result<Response> {
     let (mut response, networks) = try_join(tasks, fetch_networks(&api)).await?;
     require_filtered_objects(&api, &filters).await?;
 
-    if api.is_restricted() {
-        for task in &mut response.tasks {
-            redact_task(task);
-        }
+    for task in &mut response.tasks {
+        redact::task(task, api.visibility());
     }
     let templates = fetch_templates(&api, &response.tasks).await?;
     Ok(list::response(response.tasks, move |task, buffer| {
@@ -90,9 +88,7 @@ fn list_request(filters: &FilterSet) -> Result<ListTasksRequest> {
 async fn find(api: &Api, reference: &str) -> Result<Task> {
     let request = GetTaskRequest { task: reference.to_owned() };
     let mut task = call!(api, get_task, request)?.task.unwrap_or_default();
-    if api.is_restricted() {
-        redact_task(&mut task);
-    }
+    redact::task(&mut task, api.visibility());
     Ok(task)
 }
 

@@ -17,6 +17,7 @@ use swarm_docker_types::volume::{
 use swarm_engine::EngineError;
 use swarm_engine::volume::{EmptyMaps, VolumeDetails, anonymous_name};
 use swarm_spec::filter::{BOOL_VALUES, FilterSet, is_true};
+use swarm_spec::redact::values;
 use swarm_spec::{mount, volume_credentials};
 
 use crate::api::Api;
@@ -40,12 +41,13 @@ pub async fn list_local_volumes(api: &Api) -> Result<Vec<Volume>> {
     Ok(local.map(|volume| to_response(api, volume.into())).collect())
 }
 
-/// Converts a volume to Docker's format. Possible credentials in its options and status are hidden
-/// from restricted callers.
+/// Converts a volume to Docker's format. Possible credentials in its options, labels and status are
+/// hidden from restricted callers.
 fn to_response(api: &Api, details: VolumeDetails) -> Volume {
     let VolumeDetails { mut volume, is_global, mut status } = details;
     if api.is_restricted() {
         volume_credentials::redact_options(&volume.driver, &mut volume.options);
+        values::redact_volume_labels(&mut volume.labels);
         status = None;
     }
     if volume.anonymous {

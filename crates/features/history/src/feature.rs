@@ -77,8 +77,11 @@ impl Feature for History {
         "history"
     }
 
-    fn add_services(&self, _: &Core, services: &mut Services) {
-        services.add_forwarded(HistoryServer::new(HistoryService(self.store.clone())));
+    fn add_services(&self, core: &Core, services: &mut Services) {
+        services.add_forwarded(HistoryServer::new(HistoryService {
+            history: self.store.clone(),
+            cluster: core.context.store.clone(),
+        }));
 
         // Replication is never forwarded to the leader, because each manager serves its own store.
         services.add_local(HistoryReplicationServer::new(ReplicationService {

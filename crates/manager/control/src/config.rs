@@ -1,4 +1,5 @@
-//! Configs: non-sensitive files mounted into containers.
+//! Configs: files mounted into containers. Unlike that of a secret, their data can be read by the
+//! clients that may change them.
 
 mod rpc;
 

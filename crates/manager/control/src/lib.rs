@@ -29,6 +29,7 @@ mod filter;
 pub mod image_authorization;
 pub mod image_query;
 pub mod in_use;
+pub mod log_access;
 pub mod metrics;
 pub mod network;
 pub mod node;

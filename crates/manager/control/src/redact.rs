@@ -1,21 +1,19 @@
 //! Removes sensitive data from responses: secret data, registry credentials, root CA keys and
-//! manager keys. Volume credentials and pre-backup commands are also removed for non-admin clients.
+//! manager keys for every caller, and whatever [`swarm_spec::redact`] hides from the caller's role.
 
 use std::any::Any;
 
 use swarm_api::object::Stored;
 use swarm_rpc::prelude::*;
 use swarm_spec::log_driver;
-use swarm_spec::volume::policy::{BEFORE_LABEL, RESTORE_LABEL};
-use swarm_spec::volume_credentials::{REDACTED, redact_service, redact_task};
+use swarm_spec::redact::{Visibility, values};
 
 /// Returns whether the caller is an API client other than an admin.
 fn is_restricted(client: Option<&ApiClient>) -> bool {
     client.is_some_and(|client| client.role() != ClientRole::Admin)
 }
 
-/// Redacts the volume credentials and commands in a response of the control API, unless the caller
-/// is an admin.
+/// Redacts a response of the control API, unless the caller is an admin.
 pub fn response(response: &mut dyn Any, client: Option<&ApiClient>) {
     if !is_restricted(client) {
         return;
@@ -26,7 +24,7 @@ pub fn response(response: &mut dyn Any, client: Option<&ApiClient>) {
     macro_rules! redact {
         ($redact:ident: $($response:ident.$field:ident),*) => {
             $(if let Some(response) = response.downcast_mut::<$response>() {
-                response.$field.iter_mut().for_each($redact);
+                response.$field.iter_mut().for_each(|object| $redact(object, client));
             })*
         };
     }
@@ -37,34 +35,55 @@ pub fn response(response: &mut dyn Any, client: Option<&ApiClient>) {
     redact!(redact_task: ListTasksResponse.tasks, ExplainPlacementResponse.tasks);
     redact!(redact_task: GetTaskResponse.task);
     redact!(redact_task: ConnectTaskResponse.task, DisconnectTaskResponse.task);
+    redact!(redact_config: GetConfigResponse.config, ListConfigsResponse.configs);
+    redact!(redact_config: CreateConfigResponse.config, UpdateConfigResponse.config);
+    redact!(redact_route: ListRoutesResponse.routes);
     redact!(redact_volume: VolumeOperationResponse.volumes, AbandonVolumeResponse.volume);
     redact!(redact_summary: ListVolumesResponse.volumes);
 }
 
-fn redact_summary(summary: &mut VolumeSummary) {
+fn redact_service(service: &mut Service, client: Option<&ApiClient>) {
+    let annotations = service.spec.as_ref().and_then(|spec| spec.annotations.as_ref());
+    let visibility = Visibility::of(client, annotations);
+    swarm_spec::redact::service(service, visibility);
+}
+
+fn redact_task(task: &mut Task, client: Option<&ApiClient>) {
+    let visibility = Visibility::of(client, task.service_annotations.as_ref());
+    swarm_spec::redact::task(task, visibility);
+}
+
+fn redact_config(config: &mut Config, client: Option<&ApiClient>) {
+    let annotations = config.spec.as_ref().and_then(|spec| spec.annotations.as_ref());
+    let visibility = Visibility::of(client, annotations);
+    swarm_spec::redact::config(config, visibility);
+}
+
+fn redact_route(status: &mut RouteStatus, client: Option<&ApiClient>) {
+    if client.is_some_and(|client| !client.may_change(&status.stack)) {
+        status.route.iter_mut().for_each(values::redact_headers);
+    }
+}
+
+fn redact_summary(summary: &mut VolumeSummary, client: Option<&ApiClient>) {
     if let Some(volume) = &mut summary.volume {
-        redact_volume(volume);
+        redact_volume(volume, client);
     }
 }
 
-/// Hides the pre-backup and restore commands, which may contain passwords like the command of an `exec`.
-fn redact_volume(volume: &mut Volume) {
+/// Hides the pre-backup and restore commands, which may contain passwords like the command of an
+/// `exec`. An admin can pass them for the volume of any stack, so only admins read them.
+fn redact_volume(volume: &mut Volume, client: Option<&ApiClient>) {
+    if !is_restricted(client) {
+        return;
+    }
+
     for operation in volume.operation.iter_mut().chain(&mut volume.history) {
-        redact_command(&mut operation.before);
-        redact_command(&mut operation.restore_command);
+        values::redact_text(&mut operation.before);
+        values::redact_text(&mut operation.restore_command);
     }
-
-    let Some(annotations) = &mut volume.annotations else { return };
-    for label in [BEFORE_LABEL, RESTORE_LABEL] {
-        if let Some(command) = annotations.labels.get_mut(label) {
-            redact_command(command);
-        }
-    }
-}
-
-fn redact_command(command: &mut String) {
-    if !command.is_empty() {
-        REDACTED.clone_into(command);
+    if let Some(annotations) = &mut volume.annotations {
+        values::redact_volume_labels(&mut annotations.labels);
     }
 }
 
@@ -139,23 +158,22 @@ pub fn object(object: &Object, client: Option<&ApiClient>) -> Object {
     }
     if let Some(typed) = Service::from_object(object) {
         let mut service = service(typed.clone());
-        if is_restricted(client) {
-            redact_service(&mut service);
-        }
+        redact_service(&mut service, client);
         return service.into_object();
     }
-    if is_restricted(client)
-        && let Some(typed) = Task::from_object(object)
-    {
+    if let Some(typed) = Task::from_object(object) {
         let mut task = typed.clone();
-        redact_task(&mut task);
+        redact_task(&mut task, client);
         return task.into_object();
     }
-    if is_restricted(client)
-        && let Some(typed) = Volume::from_object(object)
-    {
+    if let Some(typed) = Config::from_object(object) {
+        let mut config = typed.clone();
+        redact_config(&mut config, client);
+        return config.into_object();
+    }
+    if let Some(typed) = Volume::from_object(object) {
         let mut volume = typed.clone();
-        redact_volume(&mut volume);
+        redact_volume(&mut volume, client);
         return volume.into_object();
     }
     if let Some(typed) = NotificationTarget::from_object(object) {

@@ -12,7 +12,7 @@ use swarm_rpc::prelude::*;
 
 use self::image_access::SpecSource;
 use crate::context::{ControlContext, stored_cluster};
-use crate::operator::restricted_client;
+use crate::operator::{check_readable, restricted_client};
 use crate::page::Page;
 use crate::policy::spec::{impose_policy, only_scales_or_restarts};
 use crate::status::{outcome, task_counts};
@@ -329,6 +329,15 @@ impl ServiceUpdate {
         stored: &Service,
     ) -> Result<Option<ServiceSpec>, ApiError> {
         let Some(mut spec) = self.spec.clone() else { return Ok(None) };
+
+        // An operator may scale a service whose values it cannot read, provided that nothing else
+        // changes. The result of that comparison would confirm a guessed password.
+        if let Err(denial) = check_readable(context.client.as_ref(), stored)
+            && !swarm_spec::redact::values::is_redacted(&spec)
+        {
+            return Err(denial);
+        }
+
         if !self.request.explicit_replicas {
             spec.wake_if_needed(stored);
         }

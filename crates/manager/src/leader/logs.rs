@@ -4,10 +4,12 @@
 use std::pin::Pin;
 
 use futures::{Stream, StreamExt};
-use swarm_access::authorize::calling_node;
+use swarm_access::authorize::{calling_client, calling_node};
 use swarm_access::error::ApiError;
 use swarm_access::managers::Managers;
+use swarm_control::log_access;
 use swarm_dispatcher::logs::Broker;
+use swarm_raft_store::Store;
 use swarm_rpc::prelude::*;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
@@ -23,6 +25,7 @@ fn current_broker(leader_state: &LeaderWatch) -> Result<Broker, Status> {
 
 /// Log subscription service for clients.
 pub struct LogsService {
+    store: Store,
     leader_state: LeaderWatch,
     managers: Managers,
 }
@@ -30,8 +33,8 @@ pub struct LogsService {
 impl LogsService {
     /// Creates a service that delegates to the broker in `leader_state`. Each request first waits
     /// for a read barrier on `managers`, because it may refer to a service that was just created.
-    pub fn new(leader_state: LeaderWatch, managers: Managers) -> Self {
-        Self { leader_state, managers }
+    pub fn new(store: Store, leader_state: LeaderWatch, managers: Managers) -> Self {
+        Self { store, leader_state, managers }
     }
 }
 
@@ -43,6 +46,10 @@ impl logs_server::Logs for LogsService {
         request: Request<SubscribeLogsRequest>,
     ) -> Result<Response<Self::SubscribeLogsStream>, Status> {
         self.managers.read_barrier().await.map_err(ApiError::Store)?;
+        let view = self.store.view();
+        let client = calling_client(&view, &request)?;
+        log_access::check(client.as_ref(), &view, request.get_ref().selector.as_ref())?;
+
         let messages = current_broker(&self.leader_state)?.subscribe(request.into_inner())?;
         Ok(Response::new(Box::pin(ReceiverStream::new(messages).map(Ok))))
     }

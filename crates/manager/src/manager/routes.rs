@@ -110,7 +110,7 @@ pub fn routes(inner: &ManagerInner) -> Routes {
     let problems = ProblemService { list: inner.problems.clone(), managers: managers.clone() };
     let watch = WatchService::new(store, managers.clone());
     let dispatcher = DispatcherService::new(leader_state.clone());
-    let logs = LogsService::new(leader_state.clone(), managers.clone());
+    let logs = LogsService::new(inner.replica.store(), leader_state.clone(), managers.clone());
     let broker = LogBrokerService::new(leader_state.clone());
     let usage = UsageService { leader_state: leader_state.clone() };
     let replica_reads = ReplicaReadGate::new(inner.replica.clone(), inner.peers.clone());

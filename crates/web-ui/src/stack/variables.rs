@@ -59,8 +59,7 @@ fn fields(name: &str, stack: &GetStackResponse) -> Html {
         }
         p.hint {
             "A variable replaces " code { "${NAME}" } " in the Compose files. The values are stored \
-             like secrets, but every role can read the environment of a service. To hide a \
-             password, pass it to the service as a secret."
+             like secrets. Only admins and the operators of the stack can read them."
         }
     }
 }

@@ -28,8 +28,8 @@ const MAX_ENTRIES: usize = 200;
 /// Size of the tmpfs of a directory, which holds only the mount points of its files.
 const DIRECTORY_SIZE_BYTES: i64 = 64 << 10;
 const DIRECTORY_MODE: u32 = 0o755;
-const CONFIDENTIAL_FILE_ERROR: &str = "it holds a secret or variables, and every viewer could read \
-    it as a config: move it out of the mounted directory, or mount it with 'secrets'";
+const CONFIDENTIAL_FILE_ERROR: &str = "it holds a secret or variables, and a config can be read \
+    through the API: move it out of the mounted directory, or mount it with 'secrets'";
 /// Template that expands to an empty file, because the data of a config cannot be empty.
 const EMPTY_TEMPLATE: &str = r#"{{""}}"#;
 

@@ -164,7 +164,7 @@ fn repository_directory_does_not_expose_secrets() {
         ("volumes: ['./other:/app:ro']", ""),
     ] {
         let error = load_repository(service, top_level).unwrap_err().to_string();
-        assert!(error.contains("every viewer could read it"), "{service}: {error}");
+        assert!(error.contains("it holds a secret or variables"), "{service}: {error}");
     }
 }
 

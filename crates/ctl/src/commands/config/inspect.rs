@@ -33,6 +33,8 @@ impl InspectFlags {
 }
 
 fn format_config(config: &Config) -> String {
-    let data = config.spec.as_ref().map(|spec| String::from_utf8_lossy(&spec.data));
-    format!("{}Data:\n{}\n", format_metadata(config), data.unwrap_or_default())
+    // No stored config is empty, so the managers have withheld the data.
+    let spec = config.spec.as_ref().filter(|spec| !spec.data.is_empty());
+    let data = spec.map_or(swarm_api::REDACTED.into(), |spec| String::from_utf8_lossy(&spec.data));
+    format!("{}Data:\n{data}\n", format_metadata(config))
 }

@@ -96,7 +96,7 @@ pub fn find_executable(name: &str, search_path: &str) -> Result<PathBuf, Failure
         return match check_executable(Path::new(name)) {
             Ok(()) => Ok(PathBuf::from(name)),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                let message = format!("no such file or directory: \"{}\"", excerpt(name));
+                let message = format!("no such file or directory: \"{}\"", program_name(name));
                 Err(Failure { message, code: NOT_FOUND })
             }
             Err(_) => Err(permission_denied(name)),
@@ -121,13 +121,22 @@ pub fn find_executable(name: &str, search_path: &str) -> Result<PathBuf, Failure
     } else {
         ""
     };
-    let message = format!("executable file not found in $PATH: \"{}\"{hint}", excerpt(name));
+    let message = format!("executable file not found in $PATH: \"{}\"{hint}", program_name(name));
     Err(Failure { message, code: NOT_FOUND })
+}
+
+/// Shortens the name of a program for an error, which every role can read. A whole command line that
+/// was given as one word, such as `mysql -pSECRET`, loses its arguments.
+fn program_name(name: &str) -> String {
+    match name.split_inclusive([' ', '\t', '\n', '=']).next() {
+        Some(start) if start.len() < name.len() => format!("{}...", excerpt(start)),
+        _ => excerpt(name),
+    }
 }
 
 fn permission_denied(name: &str) -> Failure {
     Failure {
-        message: format!("permission denied: \"{}\"", excerpt(name)),
+        message: format!("permission denied: \"{}\"", program_name(name)),
         code: EXIT_NOT_EXECUTABLE,
     }
 }
@@ -269,4 +278,16 @@ pub fn reset_signals() {
     }
 
     let _ = nix::sys::signal::sigprocmask(SigmaskHow::SIG_SETMASK, Some(&SigSet::empty()), None);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn error_omits_arguments_in_program_name() {
+        assert_eq!(program_name("mysql -phunter2"), "mysql ...");
+        assert_eq!(program_name("--password=hunter2"), "--password=...");
+        assert_eq!(program_name("/bin/app"), "/bin/app");
+    }
 }

@@ -11,6 +11,7 @@ use swarm_api::{
     Service, ServiceSpec, env_secret, limits, name,
 };
 use swarm_raft_store::{ResolveError, View};
+use swarm_spec::redact::values;
 use swarm_spec::volume_credentials;
 
 use crate::network;
@@ -21,7 +22,7 @@ use crate::secret_config::SecretOrConfig;
 pub fn service(view: &View, mut spec: ServiceSpec) -> Result<ServiceSpec, ApiError> {
     resolve_networks(view, &mut spec)?;
     super::network_policy::check_enforceable(view, &spec)?;
-    restore_credentials(view, &mut spec)?;
+    restore_redacted(view, &mut spec)?;
 
     let mut total_bytes = 0;
     let mut secrets_in_variables = BTreeSet::new();
@@ -90,9 +91,9 @@ fn set_reference<T: Stored>(stored: &T, id: &mut String, name: &mut String) {
     *id = stored.id().into();
 }
 
-/// Restores volume and log credentials that were redacted when the caller read the spec. The stored
+/// Restores the values and credentials that were redacted when the caller read the spec. The stored
 /// service is looked up by name, which is safe because services cannot be renamed.
-fn restore_credentials(view: &View, spec: &mut ServiceSpec) -> Result<(), ApiError> {
+fn restore_redacted(view: &View, spec: &mut ServiceSpec) -> Result<(), ApiError> {
     let stored = view.by_name::<Service>(spec.name()).and_then(|service| service.spec.as_ref());
     if let Some(task) = &mut spec.task {
         let stored = stored.and_then(|spec| spec.task.as_ref()?.log_driver.as_ref());
@@ -100,6 +101,8 @@ fn restore_credentials(view: &View, spec: &mut ServiceSpec) -> Result<(), ApiErr
             .map_err(|error| ApiError::Invalid(error.to_string()))?;
     }
 
+    values::restore(spec, stored)
+        .map_err(|error| ApiError::Invalid(format!("service {}: {error}", spec.name())))?;
     swarm_spec::route::restore_redacted(spec, stored)
         .map_err(|error| ApiError::Invalid(format!("service {}: {error}", spec.name())))?;
     volume_credentials::restore_redacted(spec, stored)

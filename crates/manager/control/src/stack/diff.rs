@@ -5,39 +5,42 @@ use std::collections::{BTreeMap, BTreeSet};
 use swarm_api::object::Stored;
 use swarm_api::*;
 use swarm_raft_store::View;
-use swarm_spec::spec_diff::{self, ENV_PREFIX, Spec};
-use swarm_spec::volume_credentials::{REDACTED, redacted_spec};
+use swarm_spec::redact::{self, Visibility};
+use swarm_spec::spec_diff::{self, Spec};
 
 use super::file::StackFile;
 use super::manifest::declared_state;
 use crate::operator::restricted_client;
 
-/// Compares two manifests of `stack`, the older one first. Volume credentials are visible only to
-/// admins, and the values of environment variables only to clients that may change the stack.
+/// Compares two manifests of `stack`, the older one first.
 pub fn between_manifests(
     client: Option<&ApiClient>,
     stack: &str,
     manifests: [&StackManifest; 2],
 ) -> Vec<ObjectChange> {
     let Some(client) = restricted_client(client) else { return compare(manifests, changed_fields) };
-    let mut changes = compare(manifests, |before, after| {
-        changed_fields(&redacted_spec(before), &redacted_spec(after))
-    });
-
-    if !client.may_change(stack) {
-        let fields = changes.iter_mut().flat_map(|change| &mut change.fields);
-        for field in fields.filter(|field| is_environment(&field.path)) {
-            for value in field.before.iter_mut().chain(&mut field.after) {
-                REDACTED.clone_into(value);
-            }
-        }
-    }
-    changes
+    let visibility = if client.may_change(stack) { Visibility::Values } else { Visibility::Names };
+    compare(manifests, |before, after| redacted_changes([before, after], visibility))
 }
 
-/// Returns whether the field holds environment variables of a container or of one of its hooks.
-fn is_environment(path: &str) -> bool {
-    path.starts_with(ENV_PREFIX) || (path.starts_with("task.container.") && path.ends_with("].env"))
+/// Returns the changes other than those of credentials. A value that the caller may not read is
+/// still listed as changed.
+fn redacted_changes(specs: [&ServiceSpec; 2], visibility: Visibility) -> Vec<FieldChange> {
+    let [before, after] = specs.map(|spec| redact::spec(spec, Visibility::Values));
+    let mut fields = changed_fields(&before, &after);
+
+    let mut hidden_paths = BTreeSet::new();
+    for spec in [&before, &after] {
+        let hidden = spec_diff::diff(spec, &redact::spec(spec, visibility));
+        hidden_paths.extend(hidden.into_iter().map(|field| field.path));
+    }
+
+    for field in fields.iter_mut().filter(|field| hidden_paths.contains(&field.path)) {
+        for value in field.before.iter_mut().chain(&mut field.after) {
+            REDACTED.clone_into(value);
+        }
+    }
+    fields
 }
 
 /// Compares the objects before and after a transaction on `stack`.

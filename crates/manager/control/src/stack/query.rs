@@ -6,7 +6,7 @@ use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_raft_store::View;
 use swarm_rpc::prelude::*;
-use swarm_spec::volume_credentials::redacted_spec;
+use swarm_spec::redact::{self, Visibility};
 
 use super::data::StackData;
 use super::{diff, drift, history, manifest, outcome, parts, revision};
@@ -106,7 +106,7 @@ fn may_read_sources(client: Option<&ApiClient>, stack: &str, manifest: &StackMan
     }
 
     let mut specs = manifest.services.iter().filter_map(|service| service.spec.as_ref());
-    client.may_change(stack) && specs.all(|spec| redacted_spec(spec) == *spec)
+    client.may_change(stack) && specs.all(|spec| redact::spec(spec, Visibility::Values) == *spec)
 }
 
 fn revisions_with_images(view: &View, stack: &Stack) -> Vec<StackRevision> {

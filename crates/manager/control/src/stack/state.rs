@@ -8,7 +8,7 @@ use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::{Config, Network, Secret, Stack};
 use swarm_raft_store::View;
-use swarm_spec::volume_credentials::redacted_spec;
+use swarm_spec::redact::{self, Visibility};
 
 use super::manifest::declared_services;
 use crate::operator::ownership::members;
@@ -30,7 +30,8 @@ pub fn identify(view: &View, stack: &str) -> String {
 
     let mut parts = Vec::new();
     for service in declared_services(view, stack) {
-        let visible = service.spec.as_ref().map(redacted_spec).unwrap_or_default();
+        let visible = service.spec.as_ref().map(|spec| redact::spec(spec, Visibility::Values));
+        let visible = visible.unwrap_or_default();
         parts.push(hash((&service.id, service.spec_version, visible.encode_to_vec())));
     }
     for network in members::<Network>(view, stack) {

@@ -3,6 +3,7 @@
 use http_body_util::{BodyExt, Full};
 use prost::Message;
 use swarm_access::authorize::{RequiredRole, required_role};
+use swarm_api::ContainerSpec;
 use swarm_api::time::UnixTime;
 use swarm_ca::Caller;
 use swarm_control::testing::stacks::{container, shop_with, web};
@@ -142,6 +143,7 @@ fn denial_message(path: &str, status: Option<Status>) -> Option<String> {
         || status.message().starts_with("only the controller of stack")
         // The empty request names no stack, so it is in the scope of no operator.
         || status.message().starts_with("stack  is out of scope")
+        || status.message().starts_with("the logs of all services are out of scope")
         || status.message().ends_with("is not a manager of this swarm: promote it first");
     let denied_by_handler = denied_by_handler && status.code() == Code::PermissionDenied;
     let denied = matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated);
@@ -184,18 +186,42 @@ async fn every_rpc_has_and_enforces_authorization_rule() {
 
 const MARKER: &str = "hunter2marker";
 
-/// Deploys the stack `shop`, with [`MARKER`] in a secret and in the options of a volume.
+/// Deploys two revisions of the stack `shop`, with [`MARKER`] in every setting that can hold a
+/// password.
 async fn plant_secrets(manager: &Manager) {
+    for revision in 1..=2 {
+        let password = format!("{MARKER}{revision}");
+        let mut stack = shop_with(|stack| plant_in_container(container(web(stack)), &password));
+        stack.secrets[0].spec.as_mut().unwrap().data = password.clone().into();
+        stack.configs[0].spec.as_mut().unwrap().data = password.clone().into();
+        stack.sources[0].text = format!("# {password}");
+
+        let mut route = swarm_spec::route::parse("shop.test:80").unwrap();
+        let headers = &mut route.middleware.get_or_insert_default().request_headers;
+        headers.insert("Authorization".into(), password);
+        web(&mut stack).routes.push(route);
+
+        let message = ApplyStackRequest { spec: Some(stack), ..Default::default() };
+        let mut request = Request::new(message);
+        request.extensions_mut().insert(Caller::Local);
+        ControlClient::new(manager.routes()).apply_stack(request).await.unwrap();
+    }
+}
+
+fn plant_in_container(container: &mut ContainerSpec, password: &str) {
+    let command = vec!["login".to_owned(), password.to_owned()];
+    container.env.push(format!("PASSWORD={password}"));
+    container.command.clone_from(&command);
+    container.args.clone_from(&command);
+    container.healthcheck.get_or_insert_default().test = vec!["CMD-SHELL".into(), password.into()];
+
+    let hook = swarm_api::Hook { command, env: container.env.clone(), ..Default::default() };
+    container.post_start.push(hook.clone());
+    container.pre_stop.push(hook);
+
     let share = "src=shop_data,target=/data,volume-opt=type=nfs,volume-opt=device=:/data";
     let options = format!("{share},volume-opt=o=password={MARKER}");
-    let mut stack = shop_with(|stack| {
-        container(web(stack)).mounts.push(swarm_spec::mount::parse_csv(&options).unwrap());
-    });
-    stack.secrets[0].spec.as_mut().unwrap().data = MARKER.into();
-
-    let mut request = Request::new(ApplyStackRequest { spec: Some(stack), ..Default::default() });
-    request.extensions_mut().insert(Caller::Local);
-    ControlClient::new(manager.routes()).apply_stack(request).await.unwrap();
+    container.mounts.push(swarm_spec::mount::parse_csv(&options).unwrap());
 }
 
 /// Returns the RPCs that show [`MARKER`] to `client`, among those that require one of `roles`.
@@ -212,7 +238,7 @@ async fn rpcs_with_marker(
         }
 
         // Most requests name their object in field 1, which is how a `String` is encoded.
-        for name in ["", "shop", "shop_web", "shop_key", "shop_data"] {
+        for name in ["", "shop", "shop_web", "shop_key", "shop_conf", "shop_data"] {
             let message = name.to_owned().encode_to_vec();
             let (status, body) = send(routes, rpc.path, &caller, &message).await;
             let text = format!("{status:?} {}", String::from_utf8_lossy(&body));
@@ -232,9 +258,11 @@ async fn no_rpc_shows_the_secrets_of_a_stack_to_a_viewer_or_another_operator() {
     plant_secrets(&first.manager).await;
     let routes = first.manager.routes();
 
-    // An admin sees the options of a volume, so the requests do reach the planted objects.
+    // An admin sees the values, so the requests do reach the planted objects.
     let shown = rpcs_with_marker(&routes, "admin", &[Viewers]).await;
-    assert!(shown.iter().any(|path| path.ends_with("/GetService")), "{shown:?}");
+    for method in ["/GetService", "/GetConfig", "/GetStack", "/DiffStack", "/ListRoutes"] {
+        assert!(shown.iter().any(|path| path.ends_with(method)), "{method}: {shown:?}");
+    }
 
     for client in ["viewer", "operator"] {
         let shown = rpcs_with_marker(&routes, client, &[Anyone, Viewers, Operators]).await;

@@ -13,7 +13,7 @@ use swarm_api::natural_sort::natural_cmp;
 use swarm_api::stack;
 use swarm_docker_types::display::capitalize;
 
-use self::kind::{File, Kind};
+use self::kind::{Configs, File, Kind};
 use super::context::{Context, Panel};
 use super::control::{ConfirmButton, action_url};
 use super::table::{
@@ -180,6 +180,8 @@ pub async fn details<K: Kind>(context: Context, Path(name): Path<String>) -> Pan
             (section("Content", &html! { pre.content tabindex="0" { "\n" (content) } }))
         } @else if file.data.is_some() {
             (section("Content", &html! { p.muted { "The content is binary." } }))
+        } @else if K::NOUN == Configs::NOUN {
+            (section("Content", &html! { p.muted { "Only users who may change this config can read it." } }))
         }
         @if history.versions.len() > 1 { (version_table::<K>(history)) }
         (labels(Some(&file.annotations.labels)))

@@ -34,7 +34,7 @@ pub(super) fn derive(
     template.restart = Some(RestartPolicy { condition, ..RestartPolicy::default() });
     apply_command(template.container.get_or_insert_default(), source, request);
 
-    // Every role can read logs, but a session shows files and secrets, like `exec`.
+    // Viewers can read logs, but a session shows files and secrets, like `exec`.
     if request.tty || !request.debug_image.is_empty() {
         let name = Driver::None.name().to_owned();
         template.log_driver = Some(LogDriver { name, ..LogDriver::default() });

@@ -116,6 +116,7 @@ async fn stack_history_hides_credentials_and_sources() {
         let options = [("type", "cifs"), ("device", "//server/share"), ("o", "password=hunter2")];
         let container = container(web(stack));
         container.env.push("TOKEN=sesame".into());
+        container.args.push("--token=sesame".into());
         container.mounts.push(Mount {
             r#type: mount::Type::Volume.into(),
             source: "shop_share".into(),

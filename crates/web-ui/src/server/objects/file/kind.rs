@@ -19,7 +19,7 @@ pub struct File {
     pub base_name: String,
     pub annotations: Annotations,
     pub meta: Meta,
-    /// Content of a config. `None` for a secret.
+    /// Content of a config. `None` for a secret, and if the user may not read it.
     pub data: Option<Vec<u8>>,
 }
 
@@ -130,7 +130,7 @@ impl Kind for Configs {
         let configs = call!(client, list_configs, ListConfigsRequest::default())?.configs;
         let files = configs.into_iter().map(|config| {
             let file = File::new(&config, &config.version_of);
-            File { data: config.spec.map(|spec| spec.data), ..file }
+            File { data: config.spec.map(|spec| spec.data).filter(|data| !data.is_empty()), ..file }
         });
         Ok(files.collect())
     }
