@@ -134,12 +134,6 @@ pub fn panels(view: &View, cluster: &ClusterState, permissions: &Permissions) ->
         View::Events => html! {
             (failure_panel("/panel/failures"))
             section.panel { h2 { "Changes" } div data-load="/panel/events" data-interval="10" {} }
-            @if permissions.is_admin() {
-                section.panel {
-                    h2 { "Audit log" }
-                    div data-load="/panel/audit" data-interval="2" {}
-                }
-            }
         },
         View::Stack(name) => html! {
             div data-load={ "/panel/routes/stack/" (name) } data-interval="5" {}

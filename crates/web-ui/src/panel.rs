@@ -5,64 +5,17 @@ pub mod history;
 pub mod usage;
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use maud::{Html, html};
-use swarm_api::{Service, ServiceSpec, time};
+use swarm_api::{Service, ServiceSpec};
 use swarm_client::{CallError, Client, call};
 use swarm_docker_types::display::without_digest;
 use swarm_docker_types::history::versions as service_versions;
 use swarm_docker_types::wire::Mirror;
-use swarm_rpc::{GetServiceRequest, ListAuditEventsRequest};
+use swarm_rpc::GetServiceRequest;
 
-use crate::cache::is_unsupported_or_denied;
 use crate::permissions::Permissions;
 use crate::view::format;
-
-/// Maximum number of audit events to show.
-const MAX_AUDIT_EVENTS: usize = 100;
-/// Time range of the audit log panel.
-const AUDIT_WINDOW: Duration = Duration::from_secs(24 * 60 * 60);
-
-/// Renders the audit log, newest first.
-pub async fn audit(client: &Client) -> Result<Html, CallError> {
-    let since = std::time::SystemTime::now() - AUDIT_WINDOW;
-    let request =
-        ListAuditEventsRequest { since: Some(time::timestamp(since)), ..Default::default() };
-    let mut events = match client.audit().list_audit_events(request).await {
-        Ok(response) => response.into_inner().events,
-        Err(status) if is_unsupported_or_denied(status.code()) => {
-            return Ok(html! { p.muted { "The audit log is available only to admins." } });
-        }
-        Err(status) => return Err(client.classify_error(status).await),
-    };
-
-    events.reverse();
-    events.truncate(MAX_AUDIT_EVENTS);
-
-    Ok(html! {
-        @if events.is_empty() { p.muted { "No audit events in the last 24 hours." } }
-        @else {
-            table {
-                thead { tr {
-                    th { "Time" } th { "User" } th { "Action" } th { "Object" } th { "Outcome" }
-                } }
-                tbody { @for event in &events {
-                    tr {
-                        td.timestamp { (format::time_element(event.timestamp.as_ref())) }
-                        td title=(event.source_addr) { (event.user) }
-                        td {
-                            (event.action.replace('_', " "))
-                            @if event.count > 1 { " ×" (event.count) }
-                        }
-                        td { (event.object) @if !event.node.is_empty() { " on " (event.node) } }
-                        td.danger[event.outcome != "done"] { (event.outcome) }
-                    }
-                } }
-            }
-        }
-    })
-}
 
 /// Renders the version history of a service, with a rollback button for each previous version.
 pub async fn versions(

@@ -180,7 +180,6 @@ impl Server {
             .route("/terminal/{task}", get(open_terminal))
             .route("/service/{name}/{action}", get(service_tab).post(run_service_action))
             .route("/node/{id}/{action}", post(run_node_action))
-            .route("/panel/audit", get(panel_audit))
             .route("/panel/events", get(panel_events))
             .route("/panel/failures", get(panel_failures))
             .route("/panel/usage", get(panel_usage))
@@ -420,10 +419,6 @@ async fn run_node_action(
 
 fn fragment_response(markup: maud::Html) -> Html<String> {
     Html(fill_times(&markup.into_string(), SystemTime::now()))
-}
-
-async fn panel_audit(Extension(user): Extension<User>) -> Result<Html<String>, HttpError> {
-    Ok(fragment_response(panel::audit(&user.connection.client()).await?))
 }
 
 async fn panel_events(Extension(user): Extension<User>) -> Result<Html<String>, HttpError> {

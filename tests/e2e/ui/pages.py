@@ -61,6 +61,7 @@ PAGES = (
     ("/nodes", "w2", ()),
     ("/clients", "viewer", ADMIN),
     ("/users", "operator of shop", ADMIN),
+    ("/audit?q=stack+shop", "Find events", ()),
     ("/notifications", "notification targets", ADMIN),
     ("/vulnerabilities", "swarmctl scan setup", ()),
     ("/trust", "every image may run", ()),

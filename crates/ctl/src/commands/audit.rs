@@ -56,7 +56,7 @@ impl AuditFlags {
             since,
             user: self.user,
             object: self.object,
-            after: String::new(),
+            ..ListAuditEventsRequest::default()
         };
 
         let mut table = self.table;

@@ -1,6 +1,8 @@
 //! Maps the RPCs of the `Notifications` service to their handlers and audited objects.
 
+use swarm_api::NotificationTarget;
 use swarm_control::ControlContext;
+use swarm_control::audit_resource::describe_existing;
 use swarm_problem::Checks;
 use swarm_raft_store::View;
 
@@ -21,8 +23,8 @@ swarm_control::control_service! {
         target::list;
     remove_notification_target(RemoveNotificationTargetRequest)
         -> RemoveNotificationTargetResponse = target::remove,
-        audit |request, _| format!("notification target {}", request.target);
+        audit |request, view| describe_existing::<NotificationTarget>(view, &request.target);
     test_notification_target(TestNotificationTargetRequest) -> TestNotificationTargetResponse =
         target::test,
-        audit |request, _| format!("notification target {}", request.target);
+        audit |request, view| describe_existing::<NotificationTarget>(view, &request.target);
 }

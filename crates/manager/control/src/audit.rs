@@ -8,9 +8,12 @@ use swarm_api::time::UnixTime;
 use swarm_ca::Caller;
 use swarm_controller::clock::Clock;
 use swarm_raft_store::{Store, View};
-use swarm_rpc::audit::OUTCOME_UNKNOWN;
+use swarm_rpc::audit::{OUTCOME_UNKNOWN, describe_outcome};
 use swarm_rpc::prelude::*;
 use tonic::{Request, Response, Status};
+
+/// Maximum length of a search text in bytes. Each of its words is compared with every event.
+const MAX_SEARCH_LEN: usize = 256;
 
 /// Serves [`Audit`](audit_server::Audit).
 pub struct AuditService {
@@ -25,6 +28,11 @@ impl audit_server::Audit for AuditService {
         &self,
         request: Request<ListAuditEventsRequest>,
     ) -> Result<Response<ListAuditEventsResponse>, Status> {
+        if request.get_ref().search.len() > MAX_SEARCH_LEN {
+            let message = format!("the search text exceeds the limit of {MAX_SEARCH_LEN} bytes");
+            return Err(Status::invalid_argument(message));
+        }
+
         self.managers.read_barrier().await.map_err(ApiError::Store)?;
         Ok(Response::new(list(&self.store.view(), request.get_ref())))
     }
@@ -118,6 +126,7 @@ fn attribute_event(worker: &Node, mut event: AuditEvent, now: UnixTime) -> Audit
 
 /// Returns the matching events of the batches after the request's cursor, oldest first.
 fn list(view: &View, request: &ListAuditEventsRequest) -> ListAuditEventsResponse {
+    let search = request.search.to_lowercase();
     let mut events = Vec::new();
     let mut dropped = 0;
     let mut cursor = request.after.clone();
@@ -125,7 +134,8 @@ fn list(view: &View, request: &ListAuditEventsRequest) -> ListAuditEventsRespons
         cursor.clone_from(&batch.id);
 
         let count_before = events.len();
-        events.extend(batch.events.iter().filter(|event| matches(request, event)).cloned());
+        let selected = batch.events.iter().filter(|event| matches(request, event));
+        events.extend(selected.filter(|event| has_words(event, &search)));
         // The content of dropped events is unknown, so they cannot be filtered. A batch's losses
         // are reported if at least one of its remaining events matches.
         let has_matching_event = events.len() > count_before;
@@ -135,8 +145,31 @@ fn list(view: &View, request: &ListAuditEventsRequest) -> ListAuditEventsRespons
     }
 
     // Events reported by workers arrive slightly later than manager events.
-    events.sort_by_key(event_time);
-    ListAuditEventsResponse { events, dropped, cursor }
+    events.sort_by_key(|event| event_time(event));
+
+    let (older, page) = events.split_at(page_start(&events, request.limit as usize));
+    let events = page.iter().copied().cloned().collect();
+    ListAuditEventsResponse { events, dropped, cursor, older: older.len() as u64 }
+}
+
+/// Returns the index of the first event of the last page. Events with equal times stay together.
+fn page_start(events: &[&AuditEvent], limit: usize) -> usize {
+    // A limit of 0 selects the index after the last event, and thus a single page.
+    let Some(first) = events.get(events.len().saturating_sub(limit)) else { return 0 };
+    events.partition_point(|event| event_time(event) < event_time(first))
+}
+
+/// Returns whether each word of `search`, which is in lower case, occurs in the event.
+fn has_words(event: &AuditEvent, search: &str) -> bool {
+    if search.is_empty() {
+        return true;
+    }
+
+    let AuditEvent { user, source_addr, action, object, node, outcome, .. } = event;
+    let description = describe_outcome(outcome);
+    let text = format!("{user} {source_addr} {action} {object} {node} {outcome} {description}");
+    let text = text.to_lowercase();
+    search.split_whitespace().all(|word| text.contains(word))
 }
 
 /// Returns whether `event` passes the filters of `request`.
@@ -144,10 +177,58 @@ fn matches(request: &ListAuditEventsRequest, event: &AuditEvent) -> bool {
     let since = request.since.as_ref().map_or(UnixTime::from_nanos(i64::MIN), UnixTime::from);
 
     event_time(event) > since
+        && request.before.as_ref().is_none_or(|before| event_time(event) < UnixTime::from(before))
         && (request.user.is_empty() || event.user == request.user)
         && event.object.contains(&request.object)
 }
 
 fn event_time(event: &AuditEvent) -> UnixTime {
     event.timestamp.as_ref().map_or(UnixTime::EPOCH, UnixTime::from)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns a log in which Ann and Bob take turns, with two events in each second.
+    async fn log() -> View {
+        let event = |index: i64| AuditEvent {
+            timestamp: Some(time::from_nanos(index / 2 * 1_000_000_000)),
+            user: if index % 2 == 0 { "Ann" } else { "bob" }.into(),
+            action: "remove_service".into(),
+            object: format!("service web{index}"),
+            outcome: if index == 4 { "PermissionDenied" } else { "done" }.into(),
+            ..AuditEvent::default()
+        };
+        let events = (0..10).map(event).collect();
+        let batch = AuditBatch { id: "b1".into(), events, ..AuditBatch::default() };
+
+        let store = Store::standalone();
+        store.transact(UnixTime::EPOCH, |tx| tx.create(batch.clone())).await.unwrap();
+        store.view()
+    }
+
+    #[tokio::test]
+    async fn pages_have_each_event_once() {
+        let view = log().await;
+        let mut request = ListAuditEventsRequest { limit: 3, ..Default::default() };
+
+        let mut pages = Vec::new();
+        for _ in 0..3 {
+            let response = list(&view, &request);
+            request.before = response.events[0].timestamp;
+            pages.push((response.events.len(), response.older));
+        }
+        assert_eq!(pages, [(4, 6), (4, 2), (2, 0)]);
+    }
+
+    #[tokio::test]
+    async fn search_needs_every_word_in_any_field() {
+        let view = log().await;
+        let cases = [("", 10), ("ann REMOVE service", 5), ("ann denied", 1), ("bob web4", 0)];
+        for (search, count) in cases {
+            let request = ListAuditEventsRequest { search: search.into(), ..Default::default() };
+            assert_eq!(list(&view, &request).events.len(), count, "{search}");
+        }
+    }
 }

@@ -3,9 +3,11 @@
 
 use swarm_api::id::Id;
 use swarm_api::object::Stored;
-use swarm_api::{Annotations, Node, Service, Volume};
+use swarm_api::{Annotations, Node, Service, Task, Volume};
 use swarm_raft_store::View;
 use swarm_rpc::BatchUpdateServicesRequest;
+
+use crate::task::find;
 
 /// Maximum number of services listed in one audit event.
 const MAX_LISTED_SERVICES: usize = 20;
@@ -30,6 +32,12 @@ pub fn describe_existing<T: Stored>(view: &View, reference: &str) -> String {
 /// Describes a node by its hostname.
 pub fn describe_node(view: &View, reference: &str) -> String {
     format!("node {}", view.resolve::<Node>(reference).map_or(reference, Node::hostname))
+}
+
+/// Describes a task by its name, such as `web.1`.
+pub(crate) fn describe_task(view: &View, reference: &str) -> String {
+    let name = find::task(view, reference).map(Task::slot_name);
+    format!("task {}", name.as_deref().unwrap_or(reference))
 }
 
 /// Describes a volume, given its name or full ID.

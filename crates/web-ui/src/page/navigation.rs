@@ -100,6 +100,7 @@ const AREAS: [Area; 8] = [
         pages: &[
             Link { is_offered: Permissions::is_admin, ..link("Users", "/users", &[]) },
             link("Clients", "/clients", &[]),
+            Link { is_offered: Permissions::is_admin, ..link("Audit log", "/audit", &[]) },
         ],
     },
 ];

@@ -6,6 +6,7 @@
 
 mod api_client;
 mod attention;
+mod audit;
 mod backup;
 mod backup_target;
 mod certificate;
@@ -42,6 +43,7 @@ pub fn router() -> Router<Server> {
     for page in &frame::PAGES {
         router = router.route(page.route, get(frame::show));
     }
+    router = router.route("/audit", get(audit::show));
     router.route("/search", get(frame::show_search)).merge(panels()).merge(actions())
 }
 
@@ -76,6 +78,7 @@ fn panels() -> Router<Server> {
         .route("/panel/trust/violations", get(trust::violations))
         .route("/panel/attention", get(attention::overview))
         .route("/panel/problems/{name}", get(attention::of_object))
+        .route("/panel/audit", get(audit::list))
         .route("/panel/doctor", get(doctor::run))
         .route("/panel/search", get(search::cluster_objects))
         .route("/panel/nodes/search", get(search::node_objects))

@@ -51,6 +51,10 @@ impl Drop for PendingEvent {
             self.object.get().clone_into(&mut event.object);
         }
 
+        if let Some(user) = self.object.user() {
+            user.clone_into(&mut event.user);
+        }
+
         // Unauthenticated peers must not cause writes. The handler sets the object name only after
         // accepting the peer's token.
         if !self.is_anonymous || !event.object.is_empty() {
@@ -135,6 +139,16 @@ mod tests {
         let mut request = request.body(()).unwrap();
         let event = recorder.begin(&mut request, AuditEvent::default(), UnixTime::EPOCH);
         (event, request.extensions_mut().remove().unwrap())
+    }
+
+    #[test]
+    fn sign_in_is_attributed_to_its_user() {
+        let recorder = Recorder::default();
+        let (event, object) = begin(&recorder, Caller::Anonymous);
+        object.set("user ann".into());
+        object.set_user("ann".into());
+        event.finish(&http::Response::new(()));
+        assert_eq!(recorder.take_batch().0[0].user, "ann");
     }
 
     #[test]

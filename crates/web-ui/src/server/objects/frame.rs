@@ -37,7 +37,11 @@ pub const PAGES: [Page; 21] = [
     page("/backups", Some(5), "Select a volume to list or restore its backups."),
     page("/secrets", Some(5), "Values are delivered only to tasks, and are never shown."),
     page("/secret/{name}", Some(5), ""),
-    page("/configs", Some(15), "Files that services mount. Only those who may change them can read them."),
+    page(
+        "/configs",
+        Some(15),
+        "Files that services mount. Only those who may change them can read them.",
+    ),
     page("/config/{name}", Some(15), ""),
     page("/images", Some(30), "Each node stores its own images."),
     page("/image/{id}", Some(30), ""),
@@ -54,7 +58,7 @@ pub const PAGES: [Page; 21] = [
 
 /// Returns whether `path` belongs to a frame.
 pub fn is_page(path: &str) -> bool {
-    path == "/search"
+    matches!(path, "/search" | "/audit")
         || page::service::parse_tab(path).is_some()
         || PAGES.iter().any(|page| matches_route(page.route, path))
 }
