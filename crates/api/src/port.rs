@@ -8,9 +8,9 @@ use ipnet::{IpNet, Ipv4Net};
 
 use crate::generated::{PortConfig, Protocol, PublishMode};
 
-/// Maximum number of published ports per service. Each port adds rules on every node and an entry
-/// in every task.
-pub const MAX_PORTS_PER_SERVICE: usize = 1000;
+/// Maximum number of published ports per service. It covers the 16,384 ports that a TURN server uses
+/// by default. Each port adds a socket on every node and an entry in every task.
+pub const MAX_PORTS_PER_SERVICE: usize = 20_000;
 
 /// Error returned for an invalid port specification.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -338,11 +338,11 @@ mod tests {
 
     #[test]
     fn rejects_range_above_service_limit() {
-        assert_eq!(pairs("1001-2000:1-1000").len(), 1000);
-        for text in ["1-65535:1-65535", "1-1001", "1-1001:80"] {
+        assert_eq!(pairs("10000-20000:10000-20000/udp").len(), 10_001);
+        for text in ["1-65535:1-65535", "1-20001", "1-20001:80"] {
             assert_eq!(parse_short(text), Err(PortError::TooMany(text.into())));
         }
-        let message = PortError::TooMany("10000-20000".into()).to_string();
+        let message = PortError::TooMany("10000-40000".into()).to_string();
         assert!(message.contains("--network host"), "error should include a hint: {message}");
     }
 

@@ -41,7 +41,9 @@ impl Resource {
     /// Returns the limit that applies unless the stack's policy has one.
     pub fn default_limit(self) -> u64 {
         match self {
-            Self::Replicas | Self::Objects => 500,
+            Self::Replicas => 500,
+            // Each mounted file of a repository is a config.
+            Self::Objects => 2000,
             Self::Cpu => 128 * NANO_CPUS_PER_CPU,
             Self::Memory => 256 << 30,
             Self::SpecBytes => 64 << 20,

@@ -32,6 +32,11 @@ const MIN_RETRY_DELAY: Duration = Duration::from_millis(10);
 const RETRY_DELAY: Duration = Duration::from_millis(150);
 /// Default timeout for one attempt. A manager without quorum can block a read.
 pub(crate) const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(8);
+/// Minimum timeout for one attempt of [`BULK_METHODS`]. Another attempt would only repeat the work.
+const BULK_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(60);
+/// Methods whose duration grows with the size of a stack.
+const BULK_METHODS: [&str; 5] =
+    ["apply_stack", "batch_update_services", "remove_stack", "rollback_stack", "simulate_change"];
 /// Time after which a daemon that does not describe itself is considered hung. Its Unix socket
 /// still accepts connections then, so nothing else would end the call.
 const INFO_TIMEOUT: Duration = Duration::from_secs(30);
@@ -123,10 +128,14 @@ impl Client {
     {
         let interceptor = RequestIdInterceptor::new(self);
         let mut retries = Retries::new(self, method);
+        let mut attempt_timeout = self.attempt_timeout;
+        if BULK_METHODS.contains(&method) {
+            attempt_timeout = attempt_timeout.max(BULK_ATTEMPT_TIMEOUT);
+        }
 
         loop {
             let response = attempt(self.control(interceptor.clone()));
-            let status = match timeout(self.attempt_timeout, response).await {
+            let status = match timeout(attempt_timeout, response).await {
                 Ok(Ok(response)) => return Ok(response.into_inner()),
                 Ok(Err(status)) => status,
                 Err(_) => Status::deadline_exceeded("request timed out"),
@@ -312,6 +321,15 @@ mod tests {
         let error = timeout(INFO_TIMEOUT * 2, call).await.unwrap().unwrap_err();
 
         assert!(matches!(error, CallError::ConnectionLost), "{error:?}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn waits_for_the_dry_run_of_a_large_stack() {
+        let attempt = |_| async {
+            sleep(ATTEMPT_TIMEOUT * 4).await;
+            Ok(Response::new(()))
+        };
+        client().call("simulate_change", attempt).await.unwrap();
     }
 
     #[tokio::test(start_paused = true)]

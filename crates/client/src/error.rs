@@ -18,9 +18,15 @@ pub enum CallError {
     /// contains the reason.
     #[error("{}", not_manager_message(.0))]
     NotManager(Box<InfoResponse>),
-    /// The cluster has no leader, or the leader did not respond in time.
+    /// The manager has reported that it cannot reach a leader.
     #[error("{}", no_leader_message(.0))]
     NoLeader(Status),
+    /// The manager is running, but did not respond to the request in time.
+    #[error(
+        "the request timed out: it may be too large, or the managers may be overloaded; try again, \
+         or run 'swarmctl doctor'"
+    )]
+    TimedOut,
     /// The daemon is not responding, or the connection failed during the call.
     #[error("the connection to the daemon was lost")]
     ConnectionLost,
@@ -53,6 +59,8 @@ impl CallError {
             Some(info) if info.control_available && is_transport_error(&status) => {
                 Self::ConnectionLost
             }
+            // A manager without a leader says so itself, before the client's timeout.
+            Some(_) if status.code() == Code::DeadlineExceeded => Self::TimedOut,
             Some(_) if is_transient(&status) => Self::NoLeader(status),
             Some(_) => Self::Rejected(status),
         }
@@ -163,6 +171,17 @@ mod tests {
         info.set_role(NodeRole::Manager);
 
         assert!(matches!(CallError::new(broken, Some(info)), CallError::ConnectionLost));
+    }
+
+    #[test]
+    fn slow_request_is_not_reported_as_missing_leader() {
+        let mut info = InfoResponse::default();
+        info.set_state(LocalState::InCluster);
+        info.set_role(NodeRole::Manager);
+        let error = |status| CallError::new(status, Some(info.clone()));
+
+        assert!(matches!(error(Status::deadline_exceeded("timed out")), CallError::TimedOut));
+        assert!(matches!(error(Status::unavailable("no quorum")), CallError::NoLeader(_)));
     }
 
     #[test]

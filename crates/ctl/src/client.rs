@@ -184,7 +184,7 @@ impl Client {
 
         match error {
             CallError::Rejected(status) => DaemonError::from(status).into(),
-            CallError::NotManager(_) | CallError::NoLeader(_) => error.into(),
+            CallError::NotManager(_) | CallError::NoLeader(_) | CallError::TimedOut => error.into(),
             CallError::ConnectionLost => {
                 anyhow!("lost connection to swarmd at {}: is the daemon still running?", self.host)
             }

@@ -300,7 +300,7 @@ impl From<CallError> for Error {
                  online. Make sure more than half of the managers are online.",
                 hints::with_docker_commands(&swarm_client::format_cause(&status))
             )),
-            CallError::ConnectionLost => Self::unavailable(error.to_string()),
+            CallError::ConnectionLost | CallError::TimedOut => Self::unavailable(error.to_string()),
             CallError::Indeterminate(cause) => {
                 let cause = Self::from(*cause).message;
                 let message = "the change may or may not have been applied: check the current \

@@ -157,10 +157,10 @@ impl Service {
     /// dynamic ports allocated for it. Allocations that the spec no longer requests are excluded.
     pub fn reserved_ports(&self) -> impl Iterator<Item = &PortConfig> {
         let allocated = self.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
-        let dynamic = allocated.filter(|port| {
-            self.ports().iter().any(|requested| {
-                requested.published == 0 && port::is_allocated_for(port, requested)
-            })
+        let unnumbered: Vec<&PortConfig> =
+            self.ports().iter().filter(|port| port.published == 0).collect();
+        let dynamic = allocated.filter(move |port| {
+            unnumbered.iter().any(|requested| port::is_allocated_for(port, requested))
         });
         self.ports().iter().chain(dynamic)
     }

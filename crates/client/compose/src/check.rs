@@ -58,6 +58,11 @@ fn check_node(node: &Node, pattern: &str, path: &str, pass: Pass, report: &mut R
 }
 
 fn check_entry(entry: &Entry, pattern: &str, path: &str, pass: Pass, report: &mut Report) {
+    // Suggesting a name for each of thousands of unknown keys would take seconds.
+    if report.is_full() {
+        return;
+    }
+
     let path = join_path(path, &entry.key);
     let key_pattern = join_path(pattern, &entry.key);
     let wildcard = join_path(pattern, "*");
@@ -196,6 +201,16 @@ mod tests {
             assert_eq!(report.errors.len(), 1, "{text}");
             assert_eq!(report.errors[0].to_string(), expected);
         }
+    }
+
+    #[test]
+    fn stops_after_a_screenful_of_errors() {
+        let keys: Vec<String> = (0..9000).map(|index| format!("key{index}: 1")).collect();
+        let report = check_text(&keys.join("\n"));
+        assert_eq!(report.errors.len(), 51);
+
+        let text = report.into_errors().to_string();
+        assert_eq!(text.lines().nth(50), Some("only the first 50 errors are shown"));
     }
 
     #[test]

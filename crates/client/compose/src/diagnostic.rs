@@ -31,6 +31,11 @@ impl Display for Position {
 /// Maximum displayed message length, in characters. Messages can quote arbitrarily long values.
 const MAX_MESSAGE_CHARS: usize = 2000;
 
+/// Maximum number of errors that are displayed.
+const MAX_ERRORS: usize = 50;
+/// Maximum number of ports that the ranges of all files expand to.
+const MAX_EXPANDED_PORTS: usize = 100_000;
+
 /// An error or warning about a Compose file.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Diagnostic {
@@ -79,9 +84,12 @@ pub struct ComposeErrors(pub Vec<Diagnostic>);
 
 impl Display for ComposeErrors {
     fn fmt(&self, f: &mut Formatter<'_>) -> std::fmt::Result {
-        for (index, diagnostic) in self.0.iter().enumerate() {
-            let end = if index + 1 < self.0.len() { "\n" } else { "" };
-            write!(f, "{diagnostic}{end}")?;
+        for (index, diagnostic) in self.0.iter().take(MAX_ERRORS).enumerate() {
+            let separator = if index > 0 { "\n" } else { "" };
+            write!(f, "{separator}{diagnostic}")?;
+        }
+        if self.0.len() > MAX_ERRORS {
+            write!(f, "\nonly the first {MAX_ERRORS} errors are shown")?;
         }
         Ok(())
     }
@@ -107,6 +115,8 @@ pub(crate) struct Report {
     pub unset_variables: HashMap<Position, Vec<String>>,
     /// See [`crate::LoadOptions::already_deployed`].
     allows_ambiguity: bool,
+    /// Number of ports that ranges have expanded to.
+    expanded_ports: usize,
 }
 
 /// The places that have the same warning.
@@ -132,6 +142,21 @@ impl Occurrences {
 impl Report {
     pub fn new(allows_ambiguity: bool) -> Self {
         Self { allows_ambiguity, ..Self::default() }
+    }
+
+    /// Returns whether further errors would not be displayed.
+    pub fn is_full(&self) -> bool {
+        self.errors.len() > MAX_ERRORS
+    }
+
+    /// Counts the ports of a range. Fails once all ranges together are too large, because a short
+    /// file could otherwise expand to millions of ports.
+    pub fn count_ports(&mut self, count: usize) -> Result<(), String> {
+        self.expanded_ports += count;
+        if self.expanded_ports <= MAX_EXPANDED_PORTS {
+            return Ok(());
+        }
+        Err(format!("the stack has more than {MAX_EXPANDED_PORTS} ports: publish smaller ranges"))
     }
 
     /// Records input that has two meanings. The message must tell how to state either one.

@@ -18,7 +18,6 @@ use swarm_spec::volume::claim::named_mounts;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
-use tonic::Status;
 
 use super::focus::{self, Focus, MAX_CACHED_TASKS};
 use super::{Cache, Update, index_by_id};
@@ -56,7 +55,7 @@ impl From<SyncError> for CallError {
     fn from(error: SyncError) -> Self {
         match error {
             SyncError::Call(error) => error,
-            SyncError::Timeout => Self::NoLeader(Status::deadline_exceeded(error.to_string())),
+            SyncError::Timeout => Self::TimedOut,
         }
     }
 }

@@ -1,11 +1,15 @@
 //! Service revision history. Every spec change other than scaling or a forced update creates a
 //! revision for rollback.
 
+use prost::Message;
 use prost_types::Timestamp;
 use swarm_api::{DeployOutcome, Revision, Service, ServiceSpec};
 
 /// Maximum number of retained revisions, excluding the current spec.
 const MAX_REVISIONS: usize = 10;
+/// Size in bytes above which fewer revisions are retained. A service must fit in one commit, even if
+/// each of its specs has thousands of ports.
+const MAX_HISTORY_BYTES: usize = 1 << 20;
 
 /// A revision that is not in the history. The message is meant to follow `service NAME`.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -36,11 +40,19 @@ pub fn replace_spec(service: &mut Service, spec: ServiceSpec, now: Timestamp) {
         let commit = std::mem::take(&mut service.commit);
         let replaced_at = Some(now);
         service.history.push(Revision { number, spec, replaced_at, outcome: None, author, commit });
-        let excess = service.history.len().saturating_sub(MAX_REVISIONS);
-        service.history.drain(..excess);
+        prune(&mut service.history);
     }
     service.previous_spec = Some(old);
     service.previous_submitted_values.clone_from(&service.submitted_values);
+}
+
+/// Removes the oldest revisions that exceed a limit. The newest always remains.
+fn prune(history: &mut Vec<Revision>) {
+    let bytes = |history: &[Revision]| history.iter().map(Message::encoded_len).sum::<usize>();
+    while history.len() > MAX_REVISIONS || (history.len() > 1 && bytes(history) > MAX_HISTORY_BYTES)
+    {
+        history.remove(0);
+    }
 }
 
 /// Like [`replace_spec`], for an earlier spec. An autoscaled service keeps its replica count, which
@@ -152,6 +164,18 @@ mod tests {
         let autoscale = Some(swarm_api::Autoscale { max: 5, ..Default::default() });
         let service = service_after([ServiceSpec { autoscale, ..spec_with(1, 0) }].into_iter());
         assert_eq!(restore_spec(&service, 1), Ok(spec_with(0, 1)));
+    }
+
+    #[test]
+    fn retains_fewer_revisions_of_a_large_spec() {
+        let ports = swarm_api::port::parse_short("192.0.2.1:10000-20000:10000-20000/udp").unwrap();
+        let endpoint = Some(swarm_api::EndpointSpec { ports, ..Default::default() });
+        let spec = |image| ServiceSpec { endpoint: endpoint.clone(), ..spec_with(image, 1) };
+
+        let service = service_after((1..=12).map(spec));
+
+        assert!(service.encoded_len() < 2 * MAX_HISTORY_BYTES, "{}", service.encoded_len());
+        assert_eq!(restore_spec(&service, 12), Ok(spec(11)));
     }
 
     #[test]

@@ -1,6 +1,8 @@
 //! Preserves the [extension fields](crate::wire::value::Extension) of a service when a client omits
 //! them in an update.
 
+use std::collections::VecDeque;
+
 use super::ServiceSpec;
 use super::container::ContainerSpec;
 use super::endpoint::{EndpointSpec, PortConfig};
@@ -114,7 +116,7 @@ fn inherit_volume_policies(mount: &mut Mount, stored: &[Mount]) {
     }
 }
 
-fn inherit_endpoint(endpoint: &mut EndpointSpec, mut stored: EndpointSpec) {
+fn inherit_endpoint(endpoint: &mut EndpointSpec, stored: EndpointSpec) {
     if endpoint.mode == stored.mode {
         endpoint.lb_policy.inherit(stored.lb_policy);
         endpoint.idle_timeout.inherit(stored.idle_timeout);
@@ -126,9 +128,11 @@ fn inherit_endpoint(endpoint: &mut EndpointSpec, mut stored: EndpointSpec) {
     let mut ports: Vec<&mut PortConfig> = endpoint.ports.iter_mut().collect();
     ports.sort_by_key(|port| port.host_ip.0.is_none());
     let mut added = Vec::new();
+    // A range of ports usually keeps its order, so each match is at the front.
+    let mut unmatched = VecDeque::from(stored.ports);
     for port in ports {
-        if let Some(index) = stored.ports.iter().position(|stored| is_same_port(port, stored)) {
-            let stored = stored.ports.remove(index);
+        let index = unmatched.iter().position(|stored| is_same_port(port, stored));
+        if let Some(stored) = index.and_then(|index| unmatched.remove(index)) {
             port.host_ip.inherit(stored.host_ip);
             port.proxy.inherit(stored.proxy);
             port.allow.inherit(stored.allow);
@@ -139,9 +143,9 @@ fn inherit_endpoint(endpoint: &mut EndpointSpec, mut stored: EndpointSpec) {
 
     // A Docker client cannot see the list of clients. If it changes one number or the mode of a
     // restricted port, that port must not become public.
-    stored.ports.retain(|removed| removed.allow.0.is_some());
+    unmatched.retain(|removed| removed.allow.0.is_some());
     for port in added.into_iter().filter(|port| port.allow.0.is_none()) {
-        if let Some(removed) = stored.ports.iter().find(|removed| is_successor(port, removed)) {
+        if let Some(removed) = unmatched.iter().find(|removed| is_successor(port, removed)) {
             port.allow.clone_from(&removed.allow);
         }
     }

@@ -3,7 +3,7 @@
 use swarm_api::{PortConfig, port};
 
 use super::{Converter, network_policy};
-use crate::diagnostic::{Diagnostic, Position};
+use crate::diagnostic::{Diagnostic, Position, Report};
 use crate::view::View;
 
 /// Alias for the default `ingress` publish mode, used in some documentation.
@@ -31,7 +31,8 @@ impl<'a> Converter<'a> {
                 );
             }
 
-            for port in self.report.ok_or_record(parse_port(&item)).unwrap_or_default() {
+            let parsed = parse_port(&item, self.report);
+            for port in self.report.ok_or_record(parsed).unwrap_or_default() {
                 self.check_conflict(service, &item, &port);
                 ports.push(port);
             }
@@ -81,7 +82,7 @@ impl<'a> Converter<'a> {
 }
 
 /// Parses a long-syntax port. A published range yields one entry per port number.
-fn parse_port(item: &View<'_>) -> Result<Vec<PortConfig>, Diagnostic> {
+fn parse_port(item: &View<'_>, report: &mut Report) -> Result<Vec<PortConfig>, Diagnostic> {
     item.entries()?;
 
     // Translate the map to the long syntax of `--publish`, whose parser validates the values.
@@ -122,5 +123,6 @@ fn parse_port(item: &View<'_>) -> Result<Vec<PortConfig>, Diagnostic> {
     let range = item.get("published").filter(|view| view.str().is_ok_and(|s| s.contains('-')));
     let Some(range) = range else { return Ok(vec![port]) };
     let numbers = range.parse_with(port::parse_published)?;
+    report.count_ports(numbers.len()).map_err(|error| range.error(error))?;
     Ok(numbers.map(|number| PortConfig { published: number.into(), ..port.clone() }).collect())
 }

@@ -24,7 +24,7 @@ const EXECUTABLE_BITS: u32 = 0o111;
 const MAX_NAME_CHARS: usize = 16;
 /// Maximum number of files and directories beneath a mounted directory. Each file is an object in
 /// the store and a mount in each task. The limit also ends a loop of symbolic links.
-const MAX_ENTRIES: usize = 200;
+const MAX_ENTRIES: usize = 1000;
 /// Size of the tmpfs of a directory, which holds only the mount points of its files.
 const DIRECTORY_SIZE_BYTES: i64 = 64 << 10;
 const DIRECTORY_MODE: u32 = 0o755;

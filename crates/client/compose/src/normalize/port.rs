@@ -14,8 +14,11 @@ pub fn normalize(
 ) -> Result<Option<Value>, Diagnostic> {
     // Limit the total as well: each range is bounded, but a file can contain many ranges.
     let mut count = 0;
-    expand_strings(view, normalizer, |item, text, _| {
+    expand_strings(view, normalizer, |item, text, report| {
+        // Parsing a range expands it, so the limit is checked first too.
+        report.count_ports(0).map_err(|error| item.error(error))?;
         let ports = port::parse_short(text).map_err(|error| item.error(error))?;
+        report.count_ports(ports.len()).map_err(|error| item.error(error))?;
         count += ports.len();
         if count > port::MAX_PORTS_PER_SERVICE {
             return Err(item.error(port::PortError::TooMany(text.to_owned())));

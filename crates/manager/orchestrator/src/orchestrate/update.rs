@@ -301,9 +301,13 @@ impl<'s> RollingUpdate<'s> {
     /// Returns whether the task holds a host port that the service no longer publishes.
     fn has_obsolete_host_port(&self, task: &Task) -> bool {
         let desired = self.service.endpoint.as_ref().map_or(&[][..], |e| &e.ports);
-        let ports = task.endpoint.iter().flat_map(|e| &e.ports);
-        let mut host_ports = ports.filter(|p| p.mode() == PublishMode::Host && p.published != 0);
-        host_ports.any(|port| !desired.iter().any(|other| conflicts_on_host(port, other)))
+        let ports = task.endpoint.as_ref().map_or(&[][..], |e| &e.ports);
+        let mut host_ports =
+            ports.iter().filter(|p| p.mode() == PublishMode::Host && p.published != 0);
+
+        // Searching a range of thousands of ports for each of them would slow every pass down.
+        ports != desired
+            && host_ports.any(|port| !desired.iter().any(|other| conflicts_on_host(port, other)))
     }
 
     /// Returns the slot's update progress.

@@ -5,6 +5,7 @@ use prost::Message;
 use swarm_access::error::ApiError;
 use swarm_api::ServiceSpec;
 use swarm_api::limits::MAX_OBJECT_BYTES;
+use swarm_api::port::MAX_PORTS_PER_SERVICE;
 
 /// Maximum number of entries per list.
 const MAX_ENTRIES_PER_LIST: usize = 1000;
@@ -13,14 +14,18 @@ const ENTRIES_PER_PATTERN: usize = 20;
 
 /// Rejects an oversized spec. The error identifies the list that is too long, if any.
 pub fn check(spec: &ServiceSpec) -> Result<(), ApiError> {
+    let ports = spec.ports().len();
+    if ports > MAX_PORTS_PER_SERVICE {
+        return Err(ApiError::Invalid(format!(
+            "{ports} ports exceed the limit of {MAX_PORTS_PER_SERVICE}; use --network host to \
+             expose all ports on the node"
+        )));
+    }
+
     let lists = list_lengths(spec);
     if let Some((field, count)) = lists.into_iter().find(|(_, count)| *count > MAX_ENTRIES_PER_LIST)
     {
-        let hint = match field {
-            "ports" => "; use --network host to expose all ports on the node",
-            _ => "",
-        };
-        let message = format!("{count} {field} exceed the limit of {MAX_ENTRIES_PER_LIST}{hint}");
+        let message = format!("{count} {field} exceed the limit of {MAX_ENTRIES_PER_LIST}");
         return Err(ApiError::Invalid(message));
     }
 
@@ -37,7 +42,10 @@ pub fn check(spec: &ServiceSpec) -> Result<(), ApiError> {
 /// validation. A redirect pattern counts as several entries.
 pub fn count_list_entries(spec: &ServiceSpec) -> usize {
     let entries: usize = list_lengths(spec).into_iter().map(|(_, count)| count).sum();
-    entries + count_network_rules(spec) + count_patterns(spec) * ENTRIES_PER_PATTERN
+    entries
+        + spec.ports().len()
+        + count_network_rules(spec)
+        + count_patterns(spec) * ENTRIES_PER_PATTERN
 }
 
 /// Returns the number of policy rules and of allowed subnets of ports, which have separate limits.
@@ -60,13 +68,9 @@ fn count_patterns(spec: &ServiceSpec) -> usize {
     in_routes.count() + in_labels.count()
 }
 
-/// Returns the name and length of each list in a spec.
+/// Returns the name and length of each list in a spec, except for the ports.
 fn list_lengths(spec: &ServiceSpec) -> Vec<(&'static str, usize)> {
-    let mut lists = vec![
-        ("ports", spec.endpoint.as_ref().map_or(0, |endpoint| endpoint.ports.len())),
-        ("routes", spec.routes.len()),
-        ("dependencies", spec.depends_on.len()),
-    ];
+    let mut lists = vec![("routes", spec.routes.len()), ("dependencies", spec.depends_on.len())];
     let Some(task) = &spec.task else { return lists };
     lists.push(("networks", task.networks.len()));
     let aliases = task.networks.iter().map(|network| network.aliases.len());

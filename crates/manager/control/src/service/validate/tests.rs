@@ -369,10 +369,10 @@ fn rejects_overflowing_durations_and_counts() {
 fn limits_published_port_count() {
     let range = |last: u32| (1..=last).map(published_port).collect::<Vec<_>>();
     let mut valid = spec();
-    set_ports(&mut valid, EndpointMode::Vip, range(1000));
+    set_ports(&mut valid, EndpointMode::Vip, range(20_000));
     service(valid).unwrap();
     let error = validation_error(|s| set_ports(s, EndpointMode::Vip, range(65_535)));
-    assert!(error.starts_with("65535 ports exceed the limit of 1000"), "{error}");
+    assert!(error.starts_with("65535 ports exceed the limit of 20000"), "{error}");
 }
 
 #[test]
