@@ -49,7 +49,8 @@ async function formFields(form) {
   const editor = find("[data-content]", form);
   if (!editor) return fields;
   const input = find("[type=file]", form);
-  const content = input.files[0] ?? new Blob([editor.value]);
+  const text = "crlf" in editor.dataset ? editor.value.replaceAll("\n", "\r\n") : editor.value;
+  const content = input.files[0] ?? new Blob([text]);
   if (content.size > input.dataset.limit) throw new Error(`the content exceeds the limit of ${input.dataset.limit} bytes`);
   return { ...fields, data: toHex(new Uint8Array(await content.arrayBuffer())) };
 }

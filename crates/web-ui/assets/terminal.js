@@ -4,7 +4,11 @@
 const panel = find("#terminal");
 const [button, statusMessage, screen] = ["[data-open]", "p", ".screen"].map((selector) => panel && find(selector, panel));
 
+// Removes the terminal of the previous shell, whose output stays on the screen until the next one opens.
+let disposePrevious;
+
 function openTerminal() {
+  disposePrevious?.();
   const style = getComputedStyle(document.documentElement);
   const color = (name) => style.getPropertyValue(name).trim();
   const terminal = new Terminal({
@@ -44,14 +48,17 @@ function openTerminal() {
       find("a", document).focus();
       return false;
     }
-    return true;
+    // After the exit, Tab moves the focus again.
+    return socket.readyState !== WebSocket.CLOSED;
   });
   const observer = new ResizeObserver(() => fitAddon.fit());
   observer.observe(screen);
   socket.onclose = (event) => {
-    observer.disconnect();
-    terminal.dispose();
-    screen.hidden = true;
+    terminal.options.disableStdin = true;
+    disposePrevious = () => {
+      observer.disconnect();
+      terminal.dispose();
+    };
     button.hidden = false;
     statusMessage.textContent = event.reason || "Connection lost.";
     button.focus();

@@ -36,6 +36,7 @@ macro_rules! asset {
 pub static ASSETS: &[Asset] = &[
     asset!("page.css", STYLE_CONTENT_TYPE),
     asset!("replay.js", SCRIPT_CONTENT_TYPE),
+    asset!("theme.js", SCRIPT_CONTENT_TYPE),
     asset!("page.js", SCRIPT_CONTENT_TYPE),
     asset!("map.js", SCRIPT_CONTENT_TYPE),
     asset!("charts.js", SCRIPT_CONTENT_TYPE),

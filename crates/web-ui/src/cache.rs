@@ -21,7 +21,6 @@ use swarm_rpc::{
 };
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
-use tonic::Code;
 
 use crate::cluster::ClusterState;
 
@@ -318,10 +317,4 @@ impl Shared {
 fn affects_volumes(event: &WatchEvent) -> bool {
     let Some(object) = &event.object else { return false };
     Volume::from_object(object).is_some() || Node::from_object(object).is_some()
-}
-
-/// Returns whether `code` indicates that the managers do not support the call or deny it to this
-/// user.
-pub fn is_unsupported_or_denied(code: Code) -> bool {
-    matches!(code, Code::Unimplemented | Code::PermissionDenied)
 }

@@ -238,6 +238,7 @@ pub fn minimal_page(title: &str, content: &Html) -> String {
                 title { (title) }
                 link rel="icon" href=(asset::url("icon.svg"));
                 link rel="stylesheet" href=(asset::url("page.css"));
+                script src=(asset::url("theme.js")) {}
                 script src=(asset::url("replay.js")) {}
             }
             body.message-page {

@@ -111,6 +111,7 @@ def test_live_views(page, address):
     check_accessibility(page)
     page.keyboard.type("exit\n")
     expect(page.locator("#terminal")).to_contain_text("shell exited with code 0")
+    expect(screen).to_contain_text("42")
     for area, name in (("Monitoring", "Events"), ("Cluster", "Usage")):
         click(page, area, name)
         expect(page.get_by_role("heading", name=name, exact=True)).to_be_visible()

@@ -150,8 +150,8 @@ fn is_keepable<T: StackFile>(current: Option<&StackManifest>, stored: &T, declar
 
 fn no_current_version<T: Stored>(name: &str) -> ApiError {
     ApiError::Conflict(format!(
-        "the data of {} {name} is required, because the stack has no current version with the \
-         same template driver to keep",
+        "the data of {} {name} is required, because the stack has no version of it to keep: add \
+         its file or its variable",
         T::NOUN
     ))
 }

@@ -3,10 +3,14 @@
 use axum::extract::Query;
 use maud::{Html, html};
 use swarm_api::object::Stored;
-use swarm_api::{Certificate, CertificateIssuer, CertificateState, CertificateStatus, HttpRoute};
+use swarm_api::{
+    Certificate, CertificateIssuer, CertificateState, CertificateStatus, Cluster, HttpRoute,
+};
 use swarm_client::call;
 use swarm_client::engine::api_path;
-use swarm_rpc::{CertificateSummary, ListCertificatesRequest, RenewRouteCertificateRequest};
+use swarm_rpc::{
+    CertificateSummary, GetClusterRequest, ListCertificatesRequest, RenewRouteCertificateRequest,
+};
 
 use super::context::{Context, Panel, Target};
 use super::control::{ConfirmButton, action_url};
@@ -32,14 +36,19 @@ pub async fn list(context: Context) -> Panel {
 
     let headers = ["Host", "State", "Issuer", "Expires", "Used by", "Last error", ACTIONS];
     let is_admin = context.permissions.is_admin();
-    let rows = certificates.into_iter().map(|summary| row(summary, is_admin));
+    let cluster = call!(context.client, get_cluster, GetClusterRequest {})?.cluster;
+    let ui_host = cluster.as_ref().and_then(Cluster::ui_site).map(|(host, _)| host);
+    let rows = certificates.into_iter().map(|summary| row(summary, ui_host, is_admin));
     Ok(fragment_response(table(headers, rows)))
 }
 
-fn row(summary: CertificateSummary, is_admin: bool) -> [Html; 7] {
+fn row(summary: CertificateSummary, ui_host: Option<&str>, is_admin: bool) -> [Html; 7] {
     let certificate = summary.certificate.unwrap_or_default();
     let status = summary.status.unwrap_or_default();
-    let services: Vec<Html> = summary.services.iter().map(|name| link("service", name)).collect();
+    let mut users: Vec<Html> = summary.services.iter().map(|name| link("service", name)).collect();
+    if ui_host == Some(certificate.host()) {
+        users.push(text("this web UI"));
+    }
     let is_renewable = certificate.issuer() != CertificateIssuer::Secret
         && status.state() != CertificateState::Unused;
 
@@ -52,7 +61,7 @@ fn row(summary: CertificateSummary, is_admin: bool) -> [Html; 7] {
             }
         },
         time_element(status.not_after.as_ref()),
-        used_by(&services),
+        used_by(&users),
         last_error(&certificate),
         html! { @if is_admin && is_renewable { (renew_button(&certificate)) } },
     ]

@@ -163,8 +163,6 @@ pub async fn details<K: Kind>(context: Context, Path(name): Path<String>) -> Pan
 
     let content = file.data.as_deref().and_then(|data| std::str::from_utf8(data).ok());
     let content = content.filter(|content| !content.contains('\0'));
-    // A text area would change the line endings.
-    let editable = content.filter(|content| !content.contains('\r')).unwrap_or_default();
 
     Ok(fragment_response(html! {
         (properties([
@@ -174,7 +172,7 @@ pub async fn details<K: Kind>(context: Context, Path(name): Path<String>) -> Pan
             ("Created", ago(file.meta.created_at.as_ref())),
             ("ID", text(&file.id)),
         ]))
-        div.actions { (history.buttons::<K>(&context.permissions, Some(editable))) }
+        div.actions { (history.buttons::<K>(&context.permissions, Some(content.unwrap_or_default()))) }
         (use_table::<K>(history))
         @if let Some(content) = content {
             (section("Content", &html! { pre.content tabindex="0" { "\n" (content) } }))

@@ -37,10 +37,20 @@ pub fn update_button<K: Kind>(name: &str, content: &str, service_count: usize) -
 
 /// Renders the inputs for text or a file. The script submits either one as `data`.
 fn data_fields<K: Kind>(content: &str) -> Html {
+    // A text area has only line feeds, so the script restores the carriage returns.
+    let has_crlf = content.contains("\r\n");
+    let hint = if has_crlf {
+        "Stored with Windows line breaks, like the current version."
+    } else {
+        "Stored exactly as entered, including a final line break."
+    };
+
     // HTML parsers drop a newline at the start of the element.
-    let editor = html! { textarea rows="8" spellcheck="false" data-content { "\n" (content) } };
+    let editor = html! {
+        textarea rows="8" spellcheck="false" data-crlf[has_crlf] data-content { "\n" (content) }
+    };
     html! {
-        (field("Content", "Stored exactly as entered, including a final line break.", &editor))
+        (field("Content", hint, &editor))
         (field("Or select a file", "", &html! { input type="file" data-limit=(K::SIZE_LIMIT); }))
     }
 }
