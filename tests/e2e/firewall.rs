@@ -32,3 +32,27 @@ fn reports_blocked_traffic_with_working_commands() {
         if nodes.contains("blocks") { Err(nodes) } else { Ok(()) }
     });
 }
+
+#[test]
+#[ignore = "needs root, iptables"]
+fn new_port_is_closed_until_the_printed_command_opens_it() {
+    let cluster = Cluster::with_busybox(1, 0);
+    let rules = "iptables -A INPUT -i lo -j ACCEPT; iptables -A INPUT -p tcp --dport 2377 -j ACCEPT
+        iptables -A INPUT -m conntrack --ctstate ESTABLISHED -j ACCEPT; iptables -P INPUT DROP";
+    cluster.run_on_host("m1", rules).ok();
+    let container = cluster.shell("m1", "swarmctl create --publish 8097:80 busybox true 2>&1").ok();
+    assert!(container.contains("closes 8097/tcp"), "{container}");
+
+    // The node reports its closed ports together with the blocked ports of the cluster.
+    cluster.create_web("web", "");
+    eventually("the node reports its firewall", || {
+        let nodes = cluster.shell("m1", "swarmctl node ls 2>&1").ok();
+        if nodes.contains("firewall blocks") { Ok(()) } else { Err(nodes) }
+    });
+    let output = cluster.shell("m1", "swarmctl service update --publish-add 8096:80 web 2>&1").ok();
+    let warning = output.lines().find(|line| line.contains("closes 8096/tcp")).expect(&output);
+    assert!(get(&cluster.address("m1"), 8096).is_err());
+
+    cluster.run_on_host("m1", warning.split_once("run: ").expect(warning).1).ok();
+    eventually("the published port responds", || get(&cluster.address("m1"), 8096));
+}

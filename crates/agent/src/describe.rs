@@ -153,6 +153,7 @@ impl NodeInfo {
             floating_addresses: Vec::new(),
             cdi_devices: Vec::new(),
             firewall_blocks: Vec::new(),
+            closed_ports: Vec::new(),
             shutting_down: false,
             daemon_stopping: false,
             http_proxy_error: String::new(),

@@ -54,6 +54,7 @@ impl NodeNetwork {
             manage_firewall: args.network.iptables,
             fast_path: args.network.fast_path,
             state_dir: state_dir.clone(),
+            host_state_dir: args.state_dir.clone(),
         });
 
         let shared = data_plane.clone();
@@ -118,6 +119,7 @@ struct DataPlane {
     manage_firewall: bool,
     fast_path: bool,
     state_dir: StateDir,
+    host_state_dir: PathBuf,
 }
 
 impl DataPlane {
@@ -138,6 +140,7 @@ impl DataPlane {
         let config = NetConfig {
             run_dir: self.run_dir.clone(),
             state_dir: self.state_dir.root().to_owned(),
+            host_state_dir: self.host_state_dir.clone(),
             data_path_address,
             vxlan_port,
             tunnel_command: self.tunnel_command.clone(),

@@ -57,6 +57,7 @@ async fn measure(dir: &std::path::Path, pins: &[std::path::PathBuf; 2]) -> Bench
     let node = NodeNet::open(NetConfig {
         run_dir: dir.join("run"),
         state_dir: dir.join("run"),
+        host_state_dir: dir.join("run"),
         data_path_address: LOCAL_UNDERLAY.into(),
         vxlan_port: VXLAN_PORT,
         tunnel_command: vec![],

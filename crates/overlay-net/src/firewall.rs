@@ -6,8 +6,10 @@
 //! packets. See `docs/design/networking.md`.
 //!
 //! - `plan`: decides what to change; `report`: finds blocked traffic. Both are pure.
+//! - `input`: applies the firewall's input rules to published ports.
 //! - `nftables`, `program`: make the changes through netlink or the firewall's own program.
 
+mod input;
 mod nftables;
 mod plan;
 mod program;
@@ -19,6 +21,8 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
+pub use self::input::ClosedPorts;
+pub(crate) use self::input::InputRules;
 pub(crate) use self::plan::Forwarding;
 use self::plan::{Action, Edit};
 pub use self::report::FirewallBlock;
@@ -61,6 +65,8 @@ pub(crate) struct HostFirewall {
     generation: Option<u32>,
     nftables_tables: Vec<Table>,
     legacy_table: Option<Table>,
+    /// The copy of the tables' input chains. Empty unless `is_managed` is set.
+    input_rules: Arc<InputRules>,
     /// The inputs of the last plan, or `None` if the tables have changed since.
     planned_for: Option<Forwarding>,
     /// Changes that are still necessary after they were attempted, and the time of that attempt.
@@ -79,6 +85,7 @@ impl HostFirewall {
             generation: None,
             nftables_tables: Vec::new(),
             legacy_table: None,
+            input_rules: Arc::default(),
             planned_for: None,
             unresolved: None,
         })
@@ -87,6 +94,20 @@ impl HostFirewall {
     /// Returns the tables as of the last [`HostFirewall::reconcile`].
     pub fn tables(&self) -> impl Iterator<Item = &Table> {
         self.nftables_tables.iter().chain(&self.legacy_table)
+    }
+
+    /// Returns the rules for published ports as of the last [`HostFirewall::refresh`].
+    pub fn input_rules(&self) -> &Arc<InputRules> {
+        &self.input_rules
+    }
+
+    /// Returns the ports that [`HostFirewall::input_rules`] close to external clients.
+    pub fn closed_ports(&self, forwarding: &Forwarding) -> Vec<ClosedPorts> {
+        if self.input_rules.is_empty() {
+            return Vec::new();
+        }
+        let external = forwarding.external.as_ref();
+        self.tables().flat_map(|table| input::closed_ports(table, external)).collect()
     }
 
     /// Adds, repairs or removes the accept rules. A change that fails is logged, and [`blocks`]
@@ -182,7 +203,7 @@ impl HostFirewall {
     }
 
     /// Reads the tables. The nftables rules are read only if the ruleset generation has changed.
-    async fn refresh(&mut self) -> Result<()> {
+    pub async fn refresh(&mut self) -> Result<()> {
         let socket = Arc::clone(&self.socket);
         let known_generation = self.generation;
         let read = move || -> std::io::Result<_> {
@@ -200,14 +221,19 @@ impl HostFirewall {
         let (generation, tables, legacy_table) =
             self.ns.run(read).await?.context(|| "read host firewall rules".to_owned())?;
 
-        if tables.is_some() || legacy_table != self.legacy_table {
-            self.planned_for = None;
-        }
+        let has_changed = tables.is_some() || legacy_table != self.legacy_table;
         if let Some(tables) = tables {
             self.nftables_tables = tables;
         }
         self.generation = Some(generation);
         self.legacy_table = legacy_table;
+
+        if has_changed {
+            self.planned_for = None;
+        }
+        if has_changed && self.is_managed {
+            self.input_rules = Arc::new(InputRules::copy(self.tables()));
+        }
         Ok(())
     }
 }

@@ -17,7 +17,8 @@
 //! - `forwarding`: IP forwarding in the host namespace.
 //! - `sockets`: sockets inside container namespaces.
 //! - `mesh`: peer nodes and encrypted networks; `peer_claims`: the addresses of peers behind NAT.
-//! - `host`: host configuration that networks depend on; `host_firewall`: the host's firewall.
+//! - `host`: host configuration that networks depend on; `host_firewall`, `kept_ports`: the
+//!   host's firewall.
 //! - `repair`: detects and corrects external modifications.
 
 mod attach;
@@ -30,6 +31,7 @@ mod host_ports;
 mod host_rules;
 mod ingress_claim;
 mod ingress_ports;
+mod kept_ports;
 mod lan_link;
 mod lan_parent;
 mod listeners;
@@ -75,7 +77,7 @@ use self::sockets::ResolverSockets;
 use crate::change::{Changes, ObjectKind};
 use crate::error::{NetError, Result};
 use crate::fast_path::FastPath;
-use crate::firewall::HostFirewall;
+use crate::firewall::{HostFirewall, InputRules};
 use crate::kernel::netns::NetNs;
 use crate::naming;
 use crate::netfilter::conntrack::ConntrackTable;
@@ -87,7 +89,7 @@ use crate::network::{
     Host, KernelState, Network, NodeRuleInputs, ObservedState, ReplacedState, ruleset,
 };
 use crate::port_owner::{PortClaim, PortHandover};
-use crate::record::{NetworkRecord, RecordStore, SandboxRecord};
+use crate::record::{NetworkRecord, PublishedPort, RecordStore, SandboxRecord};
 use crate::rules::host::HostRules;
 use crate::table::{ApplyResult, Attachment, IngressPort, NetworkTable, require_ipv4, validate_id};
 use crate::tunnel::Tunnel;
@@ -104,6 +106,8 @@ pub struct NetConfig {
     pub run_dir: PathBuf,
     /// Directory for the records that outlive a reboot. Must exist while the node is in a cluster.
     pub state_dir: PathBuf,
+    /// Existing directory for the records that also outlive the membership in a cluster.
+    pub host_state_dir: PathBuf,
     /// This node's local address for container traffic. A loopback address if the node is not in a
     /// cluster.
     pub data_path_address: IpAddr,
@@ -113,7 +117,8 @@ pub struct NetConfig {
     pub tunnel_command: Vec<OsString>,
     /// Path of the host network namespace. Defaults to the calling thread's namespace.
     pub host_netns: Option<PathBuf>,
-    /// Whether to add accept rules for container traffic to the host's firewall.
+    /// Whether to add accept rules for container traffic to the host's firewall, and to apply its
+    /// input rules to published ports.
     pub manage_firewall: bool,
     /// Whether BPF programs may shorten the way of packets.
     pub fast_path: bool,
@@ -170,6 +175,9 @@ struct State {
     peer_addresses: Option<BTreeSet<Ipv4Addr>>,
     peer_claims: PeerClaims,
     policy: PolicyState,
+    /// The input rules of the host's firewall, and the ports that they do not apply to.
+    input_rules: Arc<InputRules>,
+    kept_ports: BTreeSet<PublishedPort>,
     forwarding: Forwarding,
     fast_path: FastPath,
     /// Conntrack table of the host namespace.

@@ -31,7 +31,7 @@ use crate::link_options::{Egress, InterfaceName, UplinkOptions};
 use crate::naming;
 use crate::node::PeerClaim;
 use crate::policy::table::{Member, NodeServices, Policies};
-use crate::port_owner::{PortHandover, PortOwner};
+use crate::port_owner::{PortClaim, PortHandover, PortOwner};
 use crate::table::{Attachment, HostPort, IngressPort, Ipv6Subnet, NetworkTable};
 use crate::uplink::Slot;
 
@@ -46,6 +46,8 @@ const HOST_KIND: &str = "host";
 const PORTS_FILE: &str = "published-ports.json";
 /// Durable record of the peers' addresses that need a confirmation.
 const PEER_CLAIMS_FILE: &str = "peer-addresses.json";
+/// Durable record of the ports that the host's input rules do not apply to.
+const KEPT_PORTS_FILE: &str = "kept-ports.json";
 
 /// Persistent state of a network on this node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -200,12 +202,22 @@ pub(crate) struct IngressRecord {
     pub earlier: Vec<PortOwner>,
 }
 
+/// A port and its publisher.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct PublishedPort {
+    /// The service's name for the routing mesh, its ID for a host port, or else the sandbox's ID.
+    pub publisher: String,
+    pub claim: PortClaim,
+}
+
 /// Store for records and namespace pins.
 #[derive(Clone)]
 pub(crate) struct RecordStore {
     dir: PathBuf,
     /// Directory of the durable records.
     state_dir: PathBuf,
+    /// Directory of the durable records that do not belong to a cluster.
+    host_state_dir: PathBuf,
     /// Contents of files that could not be written yet.
     pending_writes: Arc<Mutex<BTreeMap<PathBuf, Zeroizing<Vec<u8>>>>>,
 }
@@ -259,13 +271,18 @@ impl NetworkRecord {
 }
 
 impl RecordStore {
-    pub async fn open(run_dir: &Path, state_dir: &Path) -> Result<Self> {
+    pub async fn open(run_dir: &Path, state_dir: &Path, host_state_dir: &Path) -> Result<Self> {
         let dir = run_dir.join("net");
         for part in [NETWORK_KIND, SANDBOX_KIND, "state"] {
             let dir = dir.join(part);
             fs::create_dir_all(&dir).await.context(|| format!("create {}", dir.display()))?;
         }
-        Ok(Self { dir, state_dir: state_dir.to_owned(), pending_writes: Arc::default() })
+        Ok(Self {
+            dir,
+            state_dir: state_dir.to_owned(),
+            host_state_dir: host_state_dir.to_owned(),
+            pending_writes: Arc::default(),
+        })
     }
 
     pub fn network_pin(&self, id: &str) -> PathBuf {
@@ -333,6 +350,19 @@ impl RecordStore {
             return self.delete_record(path).await;
         }
         self.update(path, &entries).await
+    }
+
+    /// Loads the ports that the host's input rules do not apply to. Returns `None` if they have
+    /// never been recorded. A damaged record counts as empty.
+    pub async fn load_kept_ports(&self) -> Option<BTreeSet<PublishedPort>> {
+        load(&self.host_state_dir.join(KEPT_PORTS_FILE)).await.unwrap_or_else(|error| {
+            tracing::warn!(%error, "ignoring damaged network record");
+            Some(BTreeSet::new())
+        })
+    }
+
+    pub async fn update_kept_ports(&self, ports: &BTreeSet<PublishedPort>) -> Result<()> {
+        self.update(self.host_state_dir.join(KEPT_PORTS_FILE), ports).await
     }
 
     /// Loads the data-path addresses of the other nodes.

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use ipnet::Ipv4Net;
 use swarm_api::port::to_host_ip;
 use swarm_api::subnet::{is_catch_all, subnets_overlap};
-use swarm_api::{FirewallBlock, FloatingAddressStatus, PortOwner};
+use swarm_api::{ClosedPorts, FirewallBlock, FloatingAddressStatus, PortOwner};
 use swarm_overlay_net::PortConflict;
 use swarm_sandbox::network::DEFAULT_NETWORK_NAME;
 use tokio::sync::watch;
@@ -52,6 +52,8 @@ pub struct HostNetwork {
     pub floating_addresses: Vec<FloatingAddressStatus>,
     /// Container and cluster traffic that the host's firewall drops.
     pub firewall_blocks: Vec<FirewallBlock>,
+    /// The ports that the host's firewall closes to external clients.
+    pub closed_ports: Vec<ClosedPorts>,
 }
 
 /// A conflict between the host network and a cluster network that breaks connectivity.
@@ -172,6 +174,10 @@ impl Networks {
             }
             Err(error) => tracing::debug!(%error, "failed to read host firewall rules"),
         }
+        match self.shared.net.closed_ports().await {
+            Ok(closed) => state.closed_ports = closed.into_iter().map(to_api_closed).collect(),
+            Err(error) => tracing::debug!(%error, "failed to find the closed ports"),
+        }
 
         self.shared.host_network.send_if_modified(|current| {
             // The elections update this field concurrently.
@@ -263,6 +269,10 @@ fn to_api_blocks(
         blocks.push(FirewallBlock { http_proxy: true, tcp_ports, ..base });
     }
     blocks
+}
+
+fn to_api_closed(closed: swarm_overlay_net::ClosedPorts) -> ClosedPorts {
+    ClosedPorts::new(closed.program, closed.chain, [&closed.tcp, &closed.udp])
 }
 
 fn to_api_owner(owner: &swarm_overlay_net::PortOwner) -> PortOwner {

@@ -127,6 +127,7 @@ impl Executor for NodeExecutor {
                 port_owners: host.port_owners,
                 floating_addresses: host.floating_addresses,
                 firewall_blocks: host.firewall_blocks,
+                closed_ports: host.closed_ports,
                 cdi_devices: access::cdi_devices(&self.0.engine).await,
                 ..access::with_runtimes(self.0.node_info.describe(), &self.0.engine)
             }

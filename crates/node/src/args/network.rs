@@ -38,7 +38,7 @@ pub struct NetworkArgs {
     #[arg(long, value_name = "OPTION", value_parser = parse_resolver_word)]
     dns_opt: Vec<String>,
     /// Add rules that accept container traffic to the host's firewall (iptables, nftables, ufw or
-    /// firewalld)
+    /// firewalld), and apply its rules for incoming connections to published ports
     #[arg(long, num_args = 0..=1, require_equals = true, default_value = "true")]
     #[arg(default_missing_value = "true", action = clap::ArgAction::Set, value_name = "BOOL")]
     pub iptables: bool,

@@ -63,6 +63,7 @@ impl Testbed {
         let config = NetConfig {
             run_dir: run_dir.clone(),
             state_dir: run_dir.clone(),
+            host_state_dir: run_dir.clone(),
             data_path_address: underlay(number).into(),
             vxlan_port: VXLAN_PORT,
             tunnel_command: vec![],

@@ -10,7 +10,7 @@ use crate::table::Protocol;
 use crate::uplink;
 
 /// Stands for any host outside the local networks (RFC 5737).
-const EXTERNAL_HOST: Ipv4Addr = Ipv4Addr::new(203, 0, 113, 1);
+pub(super) const EXTERNAL_HOST: Ipv4Addr = Ipv4Addr::new(203, 0, 113, 1);
 /// Name prefix of Docker's chains.
 const DOCKER_CHAIN_PREFIX: &str = "DOCKER";
 /// Number of jumps to [`USER_CHAIN`] in a complete [`FORWARD_CHAIN`], one per direction.

@@ -11,7 +11,7 @@ use crate::netfilter::filter::{Backend, Table};
 use crate::table::Protocol;
 
 /// A chain that ufw adds to the `filter` table.
-const UFW_CHAIN: &str = "ufw-user-input";
+pub(super) const UFW_CHAIN: &str = "ufw-user-input";
 
 /// Traffic that a chain of the host's firewall drops.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -106,7 +106,7 @@ impl Listener {
 }
 
 /// Returns a block that names the chain and its program, and no traffic yet.
-fn identify(table: &Table, chain: &str) -> FirewallBlock {
+pub(super) fn identify(table: &Table, chain: &str) -> FirewallBlock {
     let mut chain = chain.to_owned();
     let program = if table.name.starts_with(FIREWALLD_TABLE) {
         "firewall-cmd"

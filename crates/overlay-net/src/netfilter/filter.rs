@@ -97,6 +97,8 @@ pub(crate) enum Field {
     InputIndex,
     OutputName,
     OutputIndex,
+    /// The bit of the destination's route type, in the encoding of the `addrtype` match.
+    DestinationType,
     /// Connection state bits in the nftables encoding.
     State,
     /// Connection state bits in the `iptables` encoding, which includes the NAT status.

@@ -11,6 +11,7 @@ mod ipv6;
 pub(crate) mod key;
 mod log;
 mod mss;
+mod operand;
 mod ttl;
 
 use std::net::Ipv4Addr;

@@ -122,6 +122,7 @@ pub const NFTA_FIB_RESULT: u16 = 2;
 pub const NFTA_FIB_FLAGS: u16 = 3;
 pub const NFTA_OBJREF_IMM_TYPE: u16 = 1;
 pub const NFTA_OBJREF_IMM_NAME: u16 = 2;
+pub const NFTA_RANGE_SREG: u16 = 1;
 pub const NFTA_RANGE_OP: u16 = 2;
 pub const NFTA_RANGE_FROM_DATA: u16 = 3;
 pub const NFTA_RANGE_TO_DATA: u16 = 4;
@@ -133,6 +134,7 @@ pub const NFTA_TARGET_NAME: u16 = 1;
 // Attribute values.
 pub const NFT_TABLE_F_DORMANT: u32 = 1;
 pub const NFT_SET_ELEM_INTERVAL_END: u32 = 1;
+pub const NFT_RANGE_EQ: u32 = 0;
 pub const NFT_RANGE_NEQ: u32 = 1;
 pub const NFT_OBJECT_CT_TIMEOUT: u32 = 7;
 pub const NFT_EXTHDR_OP_TCPOPT: u32 = 1;

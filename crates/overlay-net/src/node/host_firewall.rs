@@ -1,11 +1,12 @@
 //! Derives the traffic that must pass the host's firewall from the node's networks and peers.
 
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 
 use super::NodeNet;
 use crate::change::Changes;
 use crate::error::Result;
-use crate::firewall::{self, FirewallBlock, Forwarding, Listener};
+use crate::firewall::{self, ClosedPorts, FirewallBlock, Forwarding, HostFirewall, Listener};
 use crate::table::Protocol;
 use crate::tunnel::encrypted_port;
 
@@ -47,11 +48,32 @@ impl NodeNet {
         self.find_blocks(ForwardingNeed::Always, &listeners).await
     }
 
+    /// Returns the ports that the host's firewall would close if they were published now.
+    pub async fn closed_ports(&self) -> Result<Vec<ClosedPorts>> {
+        let mut firewall = self.inner.firewall.lock().await;
+        firewall.refresh().await?;
+        self.apply_input_rules(&firewall).await?;
+        Ok(firewall.closed_ports(&self.forwarding().await?))
+    }
+
     /// Adds the accept rules to the host's firewall if the node has networks, and otherwise removes
-    /// them.
+    /// them. Applies its input rules to the published ports.
     pub(super) async fn reconcile_firewall(&self) -> Result<Changes> {
         let mut firewall = self.inner.firewall.lock().await;
-        firewall.reconcile(&self.forwarding().await?).await
+        let changes = firewall.reconcile(&self.forwarding().await?).await?;
+        self.apply_input_rules(&firewall).await?;
+        Ok(changes)
+    }
+
+    async fn apply_input_rules(&self, firewall: &HostFirewall) -> Result<()> {
+        let mut state = self.inner.state.lock().await;
+        if state.input_rules == *firewall.input_rules() {
+            return Ok(());
+        }
+
+        // The administrator has changed the firewall, so following it is not a repair.
+        state.input_rules = Arc::clone(firewall.input_rules());
+        self.set_host_rules(&mut state, &mut Changes::default()).await
     }
 
     /// Like [`NodeNet::reconcile_firewall`], but leaves a failure to the next repair.

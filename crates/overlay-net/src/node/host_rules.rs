@@ -34,6 +34,7 @@ impl NodeNet {
         // The fast path bypasses these rules, so it must not keep a peer that they remove.
         self.update_fast_path(state).await;
         self.update_forwarding(state).await?;
+        self.keep_handover_ports(state).await?;
 
         let relays = state.relayed_ports();
         state.occupied_relays.retain(|claim| relays.iter().any(|relay| relay.claim == *claim));
@@ -166,6 +167,7 @@ impl State {
 
         let ports = self.served_ports();
         rules.policy = self.host_policy_rules(&ports, rules.has_ipv6_egress);
+        self.input_rules.add_checks(&mut rules.policy.ipv4, &self.firewalled_ports());
 
         for ServedPort { claim, target, .. } in ports {
             if let IpNet::V4(addresses) = claim.addresses {

@@ -43,7 +43,8 @@ impl NodeNet {
         };
         let links = Links::open(&host_ns).await?;
 
-        let records = RecordStore::open(&config.run_dir, &config.state_dir).await?;
+        let records =
+            RecordStore::open(&config.run_dir, &config.state_dir, &config.host_state_dir).await?;
         let mut ingress_ports = Vec::new();
         let mut ingress_claims = BTreeMap::new();
         let (ingress, interruption) = match records.load_ingress().await? {
@@ -57,6 +58,18 @@ impl NodeNet {
             ingress_ports.push(port);
         }
 
+        // The first host rules must include the input rules, or a restart would open every port.
+        let zone_marker = records.firewall_zone_marker();
+        let mut firewall =
+            HostFirewall::open(&host_ns, config.manage_firewall, zone_marker).await?;
+        let has_firewall = match firewall.refresh().await {
+            Ok(()) => !firewall.input_rules().is_empty(),
+            Err(error) => {
+                tracing::warn!(%error, "failed to read the host firewall");
+                true
+            }
+        };
+
         let state = State {
             networks: restore_networks(&records).await?,
             sandboxes: restore_sandboxes(&records, &host_ns).await?,
@@ -69,6 +82,8 @@ impl NodeNet {
             peer_addresses: records.load_nodes().await?,
             peer_claims: records.load_peer_claims().await.into_iter().collect(),
             policy: PolicyState::restore(&records, config.is_cluster_member).await?,
+            input_rules: Arc::clone(firewall.input_rules()),
+            kept_ports: BTreeSet::new(),
             forwarding: Forwarding::new(records.load_forwarding().await?, config.manage_firewall),
             fast_path: FastPath::new(config.fast_path),
             conntrack: ConntrackTable::open(&host_ns).await?,
@@ -78,9 +93,6 @@ impl NodeNet {
             host_routes: Default::default(),
             is_host_alias_enabled: false,
         };
-
-        let zone_marker = records.firewall_zone_marker();
-        let firewall = HostFirewall::open(&host_ns, config.manage_firewall, zone_marker).await?;
 
         let restored_vnis = state
             .networks
@@ -115,6 +127,7 @@ impl NodeNet {
         let node = Self { inner: Arc::new(inner) };
         let mut state = node.inner.state.lock().await;
         node.publish_egress_denied(&state);
+        node.restore_kept_ports(&mut state, has_firewall).await?;
         node.set_host_rules(&mut state, &mut Changes::default()).await?;
         drop(state);
         Ok(node)

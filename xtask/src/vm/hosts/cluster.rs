@@ -25,6 +25,7 @@ const ENABLE_UFW: &str = "
     ufw allow 22/tcp
     ufw allow from 192.0.2.0/24 to any app swarmd
     ufw allow proto tcp from 192.0.2.8/29 to any port 2049
+    ufw allow proto tcp from 192.0.2.0/24 to any port 5432,8000:8082
     ufw --force enable
     iptables -S FORWARD | grep -qx -- '-P FORWARD DROP'";
 /// Prints whatever remains of an installation, other than the state directory, which holds volumes.

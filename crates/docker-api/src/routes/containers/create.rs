@@ -4,7 +4,7 @@ use axum::Extension;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Json;
-use swarm_api::FirewallBlock;
+use swarm_api::{ClosedPorts, FirewallBlock, Protocol};
 use swarm_api::object::Stored;
 use swarm_client::call;
 use swarm_docker_types::container::CreateResponse;
@@ -143,7 +143,32 @@ async fn firewall_warnings(api: &Api, settings: &ContainerSettings) -> Vec<Strin
         forwarding: block.forwarding,
         ..FirewallBlock::default()
     });
-    blocks.map(|block| block.warning()).collect()
+    let mut warnings: Vec<String> = blocks.map(|block| block.warning()).collect();
+
+    let ports = external_ports(settings);
+    for closed in net.closed_ports().await.unwrap_or_default() {
+        let closed = ClosedPorts::new(closed.program, closed.chain, [&closed.tcp, &closed.udp]);
+        warnings.extend(closed.warning(&ports));
+    }
+    warnings
+}
+
+/// Returns the host ports that other machines are meant to reach. 0 stands for one that is assigned
+/// when the container starts.
+fn external_ports(settings: &ContainerSettings) -> Vec<(Protocol, u32)> {
+    let mut ports = Vec::from_iter(settings.publish_all.then_some((Protocol::Tcp, 0)));
+    for range in &settings.ports {
+        if range.host_ip.is_some_and(|address| address.is_loopback()) {
+            continue;
+        }
+        let protocol = match range.protocol {
+            swarm_sandbox::Protocol::Tcp => Protocol::Tcp,
+            swarm_sandbox::Protocol::Udp => Protocol::Udp,
+            swarm_sandbox::Protocol::Sctp => continue,
+        };
+        ports.push((protocol, range.fixed().map_or(0, |port| port.published.into())));
+    }
+    ports
 }
 
 /// Returns a warning for each requested option that has no effect.

@@ -4,6 +4,9 @@
 //! A condition gets a warning from the change that introduces it. Only a violation of the trust
 //! policy, and a condition that keeps the change from taking effect, get one from every change.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
 use swarm_api::constraint::Constraint;
 use swarm_api::object::Stored;
 use swarm_api::time::{to_std, to_std_or};
@@ -22,6 +25,7 @@ const UNRUNNABLE: Code = Code("unrunnable");
 const TRUST_VIOLATION: Code = Code("trust-violation");
 const DAEMON_PORT: Code = Code("daemon-port");
 const BLOCKED_FORWARDING: Code = Code("blocked-forwarding");
+const CLOSED_PORTS: Code = Code("closed-ports");
 const DOWN_NODES: Code = Code("down-nodes");
 const UPDATE_DOWNTIME: Code = Code("update-downtime");
 const SKIPPED_CANARY: Code = Code("skipped-canary");
@@ -42,6 +46,7 @@ pub fn for_change<'a>(
         let mut own = obstacles(after, service);
         own.extend(new_conditions(context, before, after, service));
         own.extend(with_code(UPDATE_DOWNTIME, update_downtime(before, service)));
+        own.extend(with_code(CLOSED_PORTS, closed_ports(before, service)));
         own.extend(with_code(SKIPPED_CANARY, canary::warning(before, service)));
         warnings.extend(own.into_iter().map(|warning| warning.of_service(service.name())));
     }
@@ -193,6 +198,36 @@ fn blocked_forwarding(view: &View) -> Option<String> {
         0 => format!("node {name}: {warning}"),
         others => format!("node {name} ({others} more in 'swarmctl node ls'): {warning}"),
     })
+}
+
+/// Gives the commands that open the ports that a change newly publishes, for each host firewall that
+/// closes them. A closed port can be intended, so later changes do not repeat this.
+fn closed_ports(before: &View, service: &Service) -> Vec<String> {
+    let old_ports = before.get::<Service>(service.id()).map_or(&[][..], Service::ports);
+    let is_new = |port: &PortConfig| {
+        let key = (port.protocol, port.published, &port.host_ip);
+        !old_ports.iter().any(|old| (old.protocol, old.published, &old.host_ip) == key)
+    };
+    let is_loopback =
+        |port: &PortConfig| port.host_ip.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
+    let added = service.ports().iter().filter(|port| is_new(port) && !is_loopback(port));
+    let added: Vec<_> = added.map(|port| (port.protocol(), port.published)).collect();
+
+    // The ports that Docker has published stay open.
+    let is_handover =
+        before.cluster().is_some_and(|cluster| cluster.port_handovers.contains_key(service.name()));
+    if added.is_empty() || is_handover {
+        return Vec::new();
+    }
+
+    let mut nodes_by_text: BTreeMap<String, BTreeSet<&str>> = BTreeMap::new();
+    for node in before.all::<Node>() {
+        for text in node.closed_ports().iter().filter_map(|closed| closed.warning(&added)) {
+            nodes_by_text.entry(text).or_default().insert(node.trusted_name());
+        }
+    }
+    let lines = nodes_by_text.into_iter().map(|(text, nodes)| (Vec::from_iter(nodes), text));
+    lines.map(|(nodes, text)| format!("on {}, {text}", nodes.join(", "))).collect()
 }
 
 /// Warns about constraints that no node satisfies, individually or in combination.

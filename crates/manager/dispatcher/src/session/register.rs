@@ -324,6 +324,7 @@ fn sanitize_description(reported: &NodeDescription, node: &Node) -> NodeDescript
     }
 
     swarm_api::firewall::sanitize(&mut sanitized.firewall_blocks);
+    swarm_api::firewall::sanitize_closed(&mut sanitized.closed_ports);
     sanitized.http_proxy_error = escape_single_line(&reported.http_proxy_error).into_owned();
     truncate_middle(&mut sanitized.http_proxy_error, MAX_PROXY_ERROR_LEN);
 

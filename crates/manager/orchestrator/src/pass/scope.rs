@@ -278,6 +278,7 @@ fn scheduling_description(node: &Node) -> Option<NodeDescription> {
         port_owners: Vec::new(),
         floating_addresses: Vec::new(),
         firewall_blocks: Vec::new(),
+        closed_ports: Vec::new(),
         http_proxy_error: String::new(),
         relayed_paths: Vec::new(),
         isolated: false,

@@ -6,6 +6,14 @@ use super::{ByteRange, Condition, Field, Operand};
 /// State bit of the `conntrack` match for connections with destination NAT.
 pub(crate) const XT_STATE_DNAT: u16 = 1 << 7;
 
+/// Type bit of the `addrtype` match for the host's own addresses.
+pub(super) const XT_ADDRTYPE_LOCAL: u16 = 1 << 2;
+
+// `struct xt_addrtype_info_v1`.
+const ADDRTYPE_SOURCE: usize = 0;
+const ADDRTYPE_DESTINATION: usize = 2;
+const ADDRTYPE_FLAGS: std::ops::Range<usize> = 4..8;
+
 /// Aligned size of `struct xt_conntrack_mtinfo3`. The following offsets also apply to revision 2.
 const CONNTRACK_LEN: usize = 168;
 const CONNTRACK_MATCH_FLAGS: usize = 146;
@@ -55,6 +63,7 @@ pub(crate) fn conntrack_match_info(states: u16) -> Vec<u8> {
 pub(super) fn conditions(name: &[u8], revision: u32, info: &[u8]) -> Vec<Condition> {
     let conditions = match (name, revision) {
         (b"comment", _) => Some(Vec::new()),
+        (b"addrtype", 1) => address_type(info),
         (b"tcp", _) => ports(info, TCP_INVERT_FLAGS),
         (b"udp", _) => ports(info, UDP_INVERT_FLAGS),
         (b"multiport", 1) => multiport(info),
@@ -124,6 +133,18 @@ fn conntrack(info: &[u8]) -> Option<Vec<Condition>> {
     // set. That is the meaning of `! --ctstate`, and a plain `--ctstate` is its inverse.
     let no_states = 0_u16.to_ne_bytes();
     Some(vec![Condition::masked(Field::ExtensionState, &states, &no_states, !is_negated)])
+}
+
+/// Converts an `addrtype` match. Only a plain `--dst-type`, as ufw uses it, is supported.
+fn address_type(info: &[u8]) -> Option<Vec<Condition>> {
+    if read_u16(info, ADDRTYPE_SOURCE)? != 0 || info.get(ADDRTYPE_FLAGS)? != [0; 4] {
+        return None;
+    }
+
+    let types = read_u16(info, ADDRTYPE_DESTINATION)?.to_ne_bytes();
+    let no_types = 0_u16.to_ne_bytes();
+    let is_inverted = true;
+    Some(vec![Condition::masked(Field::DestinationType, &types, &no_types, is_inverted)])
 }
 
 fn port_range(first: u16, last: u16) -> ByteRange {

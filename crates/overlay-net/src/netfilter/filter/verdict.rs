@@ -6,6 +6,7 @@
 use std::collections::HashMap;
 use std::net::Ipv4Addr;
 
+use super::extension::XT_ADDRTYPE_LOCAL;
 use super::{Condition, Field, Rule, Table, Verdict, XT_STATE_DNAT};
 use crate::netfilter::uapi::{IPS_DST_NAT, NF_CT_STATE_ESTABLISHED, NF_CT_STATE_NEW};
 use crate::table::Protocol;
@@ -182,7 +183,8 @@ impl Packet {
         result
     }
 
-    fn satisfies(&self, condition: &Condition) -> Option<bool> {
+    /// Returns whether `condition` holds, or `None` if that depends on something unknown.
+    pub fn satisfies(&self, condition: &Condition) -> Option<bool> {
         let Condition::InRanges { operand, ranges, is_inverted } = condition else { return None };
         let mut value = self.field(operand.field)?;
         if let Some(mask) = &operand.mask {
@@ -219,6 +221,10 @@ impl Packet {
             Field::InputIndex => self.input.as_ref()?.index.to_ne_bytes().to_vec(),
             Field::OutputName => self.output.as_ref()?.padded_name(),
             Field::OutputIndex => self.output.as_ref()?.index.to_ne_bytes().to_vec(),
+            // A packet without an output interface is for this host.
+            Field::DestinationType => {
+                self.output.is_none().then_some(XT_ADDRTYPE_LOCAL)?.to_ne_bytes().to_vec()
+            }
             Field::State => state.to_ne_bytes().to_vec(),
             Field::ExtensionState => {
                 let nat = if is_translated { XT_STATE_DNAT } else { 0 };

@@ -187,3 +187,124 @@ async fn reports_cluster_ports_that_no_rule_allows() {
         assert_eq!(blocked_ports().await, expected, "{rule}");
     }
 }
+
+/// The chains of ufw 0.36 that decide a new connection, with its default policies.
+const UFW: &str = "-P INPUT DROP
+    -N ufw-before-input
+    -N ufw-not-local
+    -N ufw-user-input
+    -A INPUT -j ufw-before-input
+    -A ufw-before-input -i lo -j ACCEPT
+    -A ufw-before-input -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT
+    -A ufw-before-input -m conntrack --ctstate INVALID -j DROP
+    -A ufw-before-input -p icmp --icmp-type echo-request -j ACCEPT
+    -A ufw-before-input -p udp --sport 67 --dport 68 -j ACCEPT
+    -A ufw-before-input -j ufw-not-local
+    -A ufw-not-local -m addrtype --dst-type LOCAL -j RETURN
+    -A ufw-not-local -j DROP
+    -A ufw-before-input -j ufw-user-input";
+
+/// The structure of firewalld's table, with the zone `public`.
+const FIREWALLD: &str = "table inet firewalld {
+    chain filter_IN_public_allow { tcp dport 22 accept; }
+    chain filter_IN_public { jump filter_IN_public_allow; reject with icmpx admin-prohibited; }
+    chain filter_INPUT_ZONES { iifname eth0 goto filter_IN_public; goto filter_IN_public; }
+    chain filter_INPUT {
+        type filter hook input priority filter + 10
+        ct state { established, related } accept
+        ct status dnat accept
+        iifname lo accept
+        jump filter_INPUT_ZONES
+        reject with icmpx admin-prohibited
+    }
+}";
+
+async fn enable_ufw(ns: &NetNs, tool: &str) {
+    let commands: Vec<String> = UFW.lines().map(|rule| format!("{tool} -w {rule}")).collect();
+    shell(ns, &commands.join("\n")).await;
+}
+
+/// Returns whether the external client reaches a TCP port of the first host.
+async fn is_open(cluster: &TestCluster, port: u16) -> bool {
+    request_tcp(&cluster.client, (underlay_address(0), port)).await.is_ok()
+}
+
+async fn reports_closed(net: &NodeNet, port: u16) -> bool {
+    let closed = net.closed_ports().await.unwrap();
+    closed.iter().flat_map(|chain| &chain.tcp).any(|range| range.contains(&port))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root, iptables"]
+async fn published_port_obeys_the_input_rules_of_ufw() {
+    for tool in IPTABLES {
+        let cluster = TestCluster::new(1).await;
+        let Host { ns, net, .. } = &cluster.hosts[0];
+        enable_ufw(ns, tool).await;
+        create_workload(&cluster).await;
+        assert!(!is_open(&cluster, 8080).await, "{tool}");
+        assert!(request_udp(&cluster.client, (underlay_address(0), 5353)).await.is_err());
+        request_tcp(ns, (underlay_address(0), 8080)).await.unwrap();
+
+        // The report is about a client in the internet, and the test's client is in 192.0.2.0/24.
+        for (rule, admits_client, is_reported) in [
+            ("-p tcp --dport 8080", true, false),
+            ("-p tcp --dport 80", false, true),
+            ("-p tcp -m multiport --dports 22,8000:8100 -s 192.0.2.0/24", true, true),
+            ("-p tcp --dport 8080 ! -s 192.0.2.96/27", false, false),
+            ("-i eth+", true, false),
+        ] {
+            let allow =
+                format!("{tool} -F ufw-user-input; {tool} -A ufw-user-input {rule} -j ACCEPT");
+            shell(ns, &allow).await;
+            assert_eq!(reports_closed(net, 8080).await, is_reported, "{tool} {rule}");
+            assert_eq!(is_open(&cluster, 8080).await, admits_client, "{tool} {rule}");
+        }
+
+        shell(ns, &format!("{tool} -I ufw-user-input -s 192.0.2.100 -j DROP")).await;
+        net.repair().await;
+        assert!(!is_open(&cluster, 8080).await, "{tool}");
+        assert!(net.repair().await.is_empty());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
+async fn published_port_obeys_the_zone_of_firewalld() {
+    let cluster = TestCluster::new(1).await;
+    let Host { ns, net, .. } = &cluster.hosts[0];
+    shell(ns, &format!("nft '{FIREWALLD}'")).await;
+    create_workload(&cluster).await;
+    assert!(!is_open(&cluster, 8080).await);
+    let closed = net.closed_ports().await.unwrap();
+    assert_eq!((closed[0].program, &closed[0].tcp), ("firewall-cmd", &vec![0..=21, 23..=u16::MAX]));
+
+    let allow = "tcp dport 8080 ct state { new, untracked } accept";
+    shell(ns, &format!("nft 'add rule inet firewalld filter_IN_public_allow {allow}'")).await;
+    net.repair().await;
+    assert!(is_open(&cluster, 8080).await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root, iptables"]
+async fn upgrade_keeps_only_the_ports_that_were_open() {
+    let cluster = TestCluster::new(1).await;
+    let Host { ns, config, .. } = &cluster.hosts[0];
+    create_workload(&cluster).await;
+
+    // An earlier release ignores the firewall, and records nothing.
+    enable_ufw(ns, "iptables-nft").await;
+    std::fs::remove_file(config.host_state_dir.join("kept-ports.json")).unwrap();
+    let upgraded = NodeNet::open(config.clone()).await.unwrap();
+    assert!(is_open(&cluster, 8080).await);
+
+    // The harness has the handle of the earlier release, which a restart replaces again.
+    drop(upgraded);
+    cluster.apply(1, &[(0, 10), (0, 11)], |_| {}).await;
+    let ports = vec![host_port(8081, 80, Protocol::Tcp)];
+    serve_tcp(&cluster.create_container(0, 1, 11, ports).await, 80, "b").await;
+    assert!(is_open(&cluster, 8081).await);
+    let _restarted = NodeNet::open(config.clone()).await.unwrap();
+    assert!(is_open(&cluster, 8080).await);
+    assert!(!is_open(&cluster, 8081).await);
+}

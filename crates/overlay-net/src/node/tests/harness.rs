@@ -65,6 +65,7 @@ impl TestCluster {
             let config = NetConfig {
                 run_dir: cluster.namespaces.path(&format!("run{number}")),
                 state_dir: cluster.namespaces.path(&format!("run{number}")),
+                host_state_dir: cluster.namespaces.path(&format!("run{number}")),
                 data_path_address: underlay_address(number).into(),
                 vxlan_port: VXLAN_PORT,
                 tunnel_command: vec![],
