@@ -41,8 +41,8 @@ fn traefik_routes_by_labels_and_tracks_changes() {
     cluster.create_web("one", &traefik_flags("one"));
     let create = format!(
         "swarmctl service create -d --name front --network net --publish {TRAEFIK_PORT}:80 \
-         --mount type=bind,source=/var/run/docker.sock,target=/var/run/docker.sock \
-         --mount type=bind,source={},target=/traefik,readonly --docker-socket read-only \
+         --mount type=bind,source=/var/run/docker.sock,target=/var/run/docker.sock,readonly \
+         --mount type=bind,source={},target=/traefik,readonly \
          --mount type=bind,source={LOADER},target={LOADER},readonly \
          busybox /traefik --entrypoints.web.address=:80 \
          --providers.swarm.endpoint=unix:///var/run/docker.sock --providers.swarm.network=net \

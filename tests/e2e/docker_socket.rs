@@ -63,9 +63,18 @@ fn mounted_socket_survives_daemon_kill_and_restart() {
 #[ignore = "needs root"]
 fn socket_access_follows_service_and_cluster_settings() {
     let cluster = Cluster::with_busybox(1, 0);
-    cluster.create_idle("look", &format!("{MOUNT_FLAGS} --docker-socket read-only"));
+    cluster.create_idle("look", &format!("{MOUNT_FLAGS},readonly --network host"));
     cluster.wait_running("m1", "look", 1);
     let container = cluster.wait_container("look", "m1");
+    // CHOWN is bit 0, and NET_RAW is bit 13.
+    let status = std::fs::read_to_string(format!("/proc/{}/status", container.pid)).unwrap();
+    let bounding = status.lines().find_map(|line| line.strip_prefix("CapBnd:")).unwrap();
+    assert_eq!(u64::from_str_radix(bounding.trim(), 16).unwrap() & 0x2001, 1, "{bounding}");
+    let standalone = "swarmctl create --name ro --network host \
+                      -v /var/run/docker.sock:/var/run/docker.sock:ro busybox true";
+    cluster.shell("m1", standalone).ok();
+    let config = cluster.shell("m1", "swarmctl container inspect ro").ok();
+    assert!(config.contains("docker-socket\": \"read-only\""), "{config}");
     assert!(send_from(&container, "GET /services").unwrap().starts_with("HTTP/1.1 200 "));
     // These names are also the last path segments of other routes.
     for name in ["ws", "get", "export", "archive", "create"] {
@@ -84,7 +93,7 @@ fn socket_access_follows_service_and_cluster_settings() {
     cluster.shell("m1", "swarmctl cluster update --default-docker-socket off").ok();
     cluster.create_idle("none", MOUNT_FLAGS);
     cluster.wait_task_error("m1", "none", "--docker-socket off");
-    cluster.create_idle("all", &format!("{MOUNT_FLAGS} --docker-socket full"));
+    cluster.create_idle("all", &format!("{MOUNT_FLAGS},readonly --docker-socket full"));
     cluster.wait_running("m1", "all", 1);
     let container = cluster.wait_container("all", "m1");
     assert!(send_from(&container, "DELETE /services/none").unwrap().starts_with("HTTP/1.1 200 "));

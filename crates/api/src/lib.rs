@@ -84,6 +84,7 @@ pub mod notification;
 // Text and units.
 pub mod duration;
 pub mod natural_sort;
+pub mod safe_defaults;
 pub mod sanitize;
 pub mod size;
 pub mod time;

@@ -5,6 +5,6 @@ services:
     command: --providers.swarm.endpoint=unix:///var/run/docker.sock
     ports: ["80:80", "443:443"]
     volumes:
-      # A read-only mount does not restrict API access through the socket.
-      - "/var/run/docker.sock:/var/run/docker.sock:ro"
+      # Only a read-only mount restricts the API.
+      - "/var/run/docker.sock:/var/run/docker.sock"
     deploy: {placement: {constraints: ["node.role == manager"]}}

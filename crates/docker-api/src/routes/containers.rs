@@ -17,6 +17,7 @@ mod network_details;
 mod network_settings;
 mod port_filter;
 pub mod port_forward;
+mod safe_defaults;
 mod size;
 pub mod stats;
 mod task_host_config;

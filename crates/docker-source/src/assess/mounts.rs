@@ -36,6 +36,12 @@ pub fn assess<'a>(context: Context<'a>, service: &mut Candidate<'a>, findings: &
             let message =
                 "its Docker socket serves this cluster, and shows none of Docker's objects";
             findings.difference(&service.object, message, "");
+            if mount.read_only {
+                let message =
+                    "its read-only mount of the Docker socket allows only reading the API";
+                let remedy = "if it must change anything, set x-docker-socket to full afterwards";
+                findings.difference(&service.object, message, remedy);
+            }
             continue;
         }
         if !matches!(mount.r#type(), Type::Volume | Type::Bind) {

@@ -185,6 +185,7 @@ fn create_one(
     let requested = service.spec.take().unwrap_or_default();
     service.spec = Some(prepare_spec(context, tx.view(), stored, requested)?);
     service.author.clone_from(&context.user);
+    service.has_safe_defaults = true;
 
     image_access::update_records(context, tx.view(), &mut service, SpecSource::Request)?;
 
@@ -274,6 +275,7 @@ fn without_history(service: &Service) -> Service {
         auto_update_status: service.auto_update_status.clone(),
         label_routes: service.label_routes.clone(),
         auth_target: service.auth_target,
+        has_safe_defaults: service.has_safe_defaults,
         critical_vulnerabilities: None,
     }
 }
@@ -364,6 +366,7 @@ impl ServiceUpdate {
         let mut stored = tx.view().resolve::<Service>(&self.request.service_id)?.clone();
         let id = stored.id().to_owned();
         let new_auth = &self.request.registry_auth;
+        stored.has_safe_defaults = stored.adopts_safe_defaults();
 
         let mut changed = match self.desired_spec(context, tx.view(), &stored)? {
             // New credentials with an unchanged spec do not replace tasks or create a revision.

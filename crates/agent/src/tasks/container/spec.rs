@@ -55,6 +55,9 @@ pub fn container_spec(
         None
     };
 
+    let mut cap_drop = spec.cap_drop.clone();
+    cap_drop.extend(task.drops_net_raw.then(|| swarm_api::safe_defaults::NET_RAW.to_owned()));
+
     let file_builder = FileBuilder { spec: &spec, assignments, expander, env: &env };
     Ok(engine::ContainerSpec {
         id_prefix: swarm_api::id::container_prefix(&task.id),
@@ -80,7 +83,7 @@ pub fn container_spec(
             .collect::<Result<_, _>>()?,
         resources: to_engine_resources(&task_spec),
         cap_add: spec.cap_add.clone(),
-        cap_drop: spec.cap_drop.clone(),
+        cap_drop,
         ulimits: spec.ulimits.iter().map(to_engine_ulimit).collect(),
         sysctls: spec.sysctls.clone(),
         read_only: spec.read_only,

@@ -29,11 +29,11 @@ impl<'a> Converter<'a> {
             }
 
             let mount = self.convert_mount(&item, node_loss);
-            if mount.as_ref().is_ok_and(docker_socket::is_socket_mount) {
+            if mount.as_ref().is_ok_and(|m| docker_socket::is_socket_mount(m) && !m.read_only) {
                 self.warn_docker_socket(service, &item);
             }
             if let Some(tmpfs) = item.get("tmpfs") {
-                file_mode::warn_if_decimal(&tmpfs, self.report);
+                file_mode::report_if_decimal(&tmpfs, self.report);
             }
             mounts.extend(self.report.ok_or_record(mount));
         }
@@ -74,7 +74,7 @@ impl<'a> Converter<'a> {
         mounts
     }
 
-    /// Warns once per stack about a Docker socket mount, unless the service sets an explicit access
+    /// Warns once per stack about a writable Docker socket mount, unless the service sets an explicit access
     /// level.
     fn warn_docker_socket(&mut self, service: &View<'a>, item: &View<'a>) {
         let has_access_level =
@@ -84,8 +84,8 @@ impl<'a> Converter<'a> {
         }
         self.warned_docker_socket = true;
         let message = "this mount grants full access to the cluster's Docker API and therefore to \
-                       every node: set deploy.x-docker-socket to read-only if write access is not \
-                       required";
+                       every node: add :ro if write access is not required, or else set \
+                       deploy.x-docker-socket to full";
         self.report.warn(&item.node.position, &item.path, message);
     }
 

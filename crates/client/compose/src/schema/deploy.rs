@@ -139,7 +139,8 @@ pub const DEPLOY_KEYS: &[Key] = &[
     supported_with_note("services.*.deploy.x-autoscale.idle", "time until the service sleeps"),
     supported_with_note(
         "services.*.deploy.x-docker-socket",
-        "API access level for a service that mounts /var/run/docker.sock: full, read-only or off",
+        "API access level for a service that mounts /var/run/docker.sock: full, read-only or off; \
+         a mount with :ro is read-only by default",
     ),
     supported_with_note(
         "services.*.deploy.x-priority",

@@ -4,17 +4,17 @@ use axum::Extension;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Json;
-use swarm_api::{ClosedPorts, FirewallBlock, Protocol};
 use swarm_api::object::Stored;
+use swarm_api::{ClosedPorts, FirewallBlock, Protocol};
 use swarm_client::call;
 use swarm_docker_types::container::CreateResponse;
 use swarm_engine::EngineError;
 use swarm_image::{ImageError, Platform};
 use swarm_rpc::GetNetworkRequest;
 use swarm_standalone::ContainersError;
-use swarm_standalone::host_config::{ContainerSettings, Endpoint, NetworkMode};
+use swarm_standalone::host_config::{self, ContainerSettings, Endpoint, NetworkMode};
 
-use super::{limits, mounts};
+use super::{limits, mounts, safe_defaults};
 use crate::api::Api;
 use crate::audit::AuditHandle;
 use crate::container_spec::{self, ContainerCreate};
@@ -58,6 +58,7 @@ pub async fn create(
 
     let ContainerCreate { mut spec, mut settings, endpoints, devices, .. } = request;
     container_spec::namespaces::resolve_containers(api.engine(), &mut spec, &mut settings)?;
+    safe_defaults::apply(&mut spec, &settings.network);
     if !devices.is_empty() {
         let dirs = runtime.cdi_spec_dirs.clone();
         let names = tokio::task::spawn_blocking(move || {
@@ -162,9 +163,9 @@ fn external_ports(settings: &ContainerSettings) -> Vec<(Protocol, u32)> {
             continue;
         }
         let protocol = match range.protocol {
-            swarm_sandbox::Protocol::Tcp => Protocol::Tcp,
-            swarm_sandbox::Protocol::Udp => Protocol::Udp,
-            swarm_sandbox::Protocol::Sctp => continue,
+            host_config::Protocol::Tcp => Protocol::Tcp,
+            host_config::Protocol::Udp => Protocol::Udp,
+            host_config::Protocol::Sctp => continue,
         };
         ports.push((protocol, range.fixed().map_or(0, |port| port.published.into())));
     }

@@ -99,7 +99,7 @@ fn redirect_socket(system: &SystemInfo, mount: &mut Mount) {
     mount.options.create_source = false;
 }
 
-fn is_docker_socket(path: &Path) -> bool {
+pub(super) fn is_docker_socket(path: &Path) -> bool {
     docker_socket::PATHS.iter().any(|known| Path::new(known) == path)
 }
 

@@ -26,6 +26,8 @@ const TRUST_VIOLATION: Code = Code("trust-violation");
 const DAEMON_PORT: Code = Code("daemon-port");
 const BLOCKED_FORWARDING: Code = Code("blocked-forwarding");
 const CLOSED_PORTS: Code = Code("closed-ports");
+const READ_ONLY_SOCKET: Code = Code("read-only-socket");
+const NO_NET_RAW: Code = Code("no-net-raw");
 const DOWN_NODES: Code = Code("down-nodes");
 const UPDATE_DOWNTIME: Code = Code("update-downtime");
 const SKIPPED_CANARY: Code = Code("skipped-canary");
@@ -67,6 +69,11 @@ fn obstacles(view: &View, service: &Service) -> Vec<Warning> {
     warnings.extend(with_code(UNMET_CONSTRAINT, unmet_constraints(view, &placement.constraints)));
     if let Err(error) = runnable::check(task, ports) {
         warnings.push(Warning::new(UNRUNNABLE, format!("{error}: tasks will be rejected")));
+    }
+    if !service.has_safe_defaults && safe_defaults::implies_read_only(task) {
+        let text = "it was created when a read-only mount did not restrict the Docker socket: set \
+                    x-docker-socket or --docker-socket to read-only, or to full";
+        warnings.push(Warning::new(READ_ONLY_SOCKET, text));
     }
     warnings.extend(with_code(DOWN_NODES, down_nodes(view, service)));
     warnings.extend(with_code(TRUST_VIOLATION, trust_violations(view, service)));
@@ -118,6 +125,12 @@ fn conditions(context: &ControlContext, view: &View, service: &Service) -> Vec<W
     if ports.iter().any(|port| port.target == 0) {
         let text = "ports without a target port are not published";
         warnings.push(Warning::new(NO_TARGET_PORT, text));
+    }
+
+    if service.drops_net_raw_for(task) {
+        let text = "in the host's network, its containers lack the capability NET_RAW: if they \
+                    need raw sockets, as for ping, DHCP or VRRP, add it with cap_add or --cap-add";
+        warnings.push(Warning::new(NO_NET_RAW, text));
     }
 
     warnings.extend(super::network_policy::warnings(view, service));
@@ -204,10 +217,9 @@ fn blocked_forwarding(view: &View) -> Option<String> {
 /// closes them. A closed port can be intended, so later changes do not repeat this.
 fn closed_ports(before: &View, service: &Service) -> Vec<String> {
     let old_ports = before.get::<Service>(service.id()).map_or(&[][..], Service::ports);
-    let is_new = |port: &PortConfig| {
-        let key = (port.protocol, port.published, &port.host_ip);
-        !old_ports.iter().any(|old| (old.protocol, old.published, &old.host_ip) == key)
-    };
+    let key = |port: &PortConfig| (port.protocol, port.published, port.host_ip.clone());
+    let old_keys: BTreeSet<_> = old_ports.iter().map(key).collect();
+    let is_new = |port: &PortConfig| !old_keys.contains(&key(port));
     let is_loopback =
         |port: &PortConfig| port.host_ip.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
     let added = service.ports().iter().filter(|port| is_new(port) && !is_loopback(port));

@@ -102,6 +102,7 @@ fn eq_ignoring_status(old: &Task, new: &Task) -> bool {
         scheduled_stop_first,
         userns,
         docker_socket,
+        drops_net_raw,
         restricted,
         has_memory_quota,
         force_stop,
@@ -135,6 +136,7 @@ fn eq_ignoring_status(old: &Task, new: &Task) -> bool {
         && *scheduled_stop_first == old.scheduled_stop_first
         && *userns == old.userns
         && *docker_socket == old.docker_socket
+        && *drops_net_raw == old.drops_net_raw
         && *restricted == old.restricted
         && *has_memory_quota == old.has_memory_quota
         && *force_stop == old.force_stop

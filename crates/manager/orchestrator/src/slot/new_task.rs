@@ -5,8 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use swarm_api::id::IdBuf;
 use swarm_api::time::{UnixTime, to_proto};
 use swarm_api::{
-    DockerSocket, ReadinessCheck, Service, Task, TaskSpec, TaskState, TaskStatus, Userns,
-    docker_socket, userns,
+    DockerSocket, ReadinessCheck, Service, Task, TaskSpec, TaskState, TaskStatus, Userns, userns,
 };
 
 use super::node_condition::may_be_running;
@@ -41,7 +40,8 @@ pub(crate) fn create_task(
 ) -> Option<IdBuf<Task>> {
     let spec = pass.intern_spec(service.task_spec()?);
     let userns = resolve_userns(pass, service, &spec);
-    let docker_socket = resolve_docker_socket(pass, &spec);
+    let docker_socket = resolve_docker_socket(pass, service, &spec);
+    let drops_net_raw = service.drops_net_raw_for(&spec);
 
     let image = spec.container.as_ref().map_or("", |container| &container.image);
     let image_access = service.image_access_for(image).into();
@@ -69,6 +69,7 @@ pub(crate) fn create_task(
         desired_state: desired.into(),
         userns: userns.into(),
         docker_socket: docker_socket.into(),
+        drops_net_raw,
         restricted: service.is_restricted(),
         has_memory_quota: service.has_memory_quota(),
         image_access,
@@ -126,11 +127,10 @@ fn resolve_userns(pass: &Pass<'_>, service: &Service, spec: &TaskSpec) -> Userns
 
 /// Resolves the Docker API access for a new task. It applies regardless of the task's mounts,
 /// because the socket can be reached through arbitrary paths.
-fn resolve_docker_socket(pass: &Pass<'_>, spec: &TaskSpec) -> DockerSocket {
-    let requested = spec.container.as_ref().map_or(DockerSocket::Default, |c| c.docker_socket());
+fn resolve_docker_socket(pass: &Pass<'_>, service: &Service, spec: &TaskSpec) -> DockerSocket {
     let cluster = pass.view.cluster().and_then(|cluster| cluster.spec.as_ref());
     let default = cluster.map_or(DockerSocket::Default, |spec| spec.default_docker_socket());
-    docker_socket::resolve(requested, default)
+    service.docker_socket_for(spec, default)
 }
 
 /// Creates a replacement for `old` that starts no earlier than `start_after`. If `old` is outdated,
@@ -163,7 +163,9 @@ pub(crate) fn replace_task(
     // Everything that is derived from the spec must follow the old one. For example, its image may
     // have other access restrictions than the current image.
     let (userns, docker_socket) = match &old.spec {
-        Some(spec) => (resolve_userns(pass, service, spec), resolve_docker_socket(pass, spec)),
+        Some(spec) => {
+            (resolve_userns(pass, service, spec), resolve_docker_socket(pass, service, spec))
+        }
         None => Default::default(),
     };
     let readiness = old
@@ -178,6 +180,7 @@ pub(crate) fn replace_task(
         task.mount_image_access.clone_from(&old.mount_image_access);
         task.set_userns(userns);
         task.set_docker_socket(docker_socket);
+        task.drops_net_raw = old.drops_net_raw;
     });
     stack_policy::add_constraints(pass, &id);
     Some(id)
