@@ -19,6 +19,9 @@ use crate::upstream::{Target, Upstreams};
 #[derive(Default)]
 pub struct Snapshot {
     pub routes: RouteTable<Arc<Route>>,
+    /// The routes that protect only some paths of their service, with their paths in lower case.
+    /// `None` if there are none.
+    pub protected_paths: Option<RouteTable<Arc<Route>>>,
     pub certificates: Certificates,
     pub trusted_proxies: TrustedProxies,
     /// The port of redirects to HTTPS, unless it is the default.
@@ -32,6 +35,8 @@ pub struct Route {
     pub redirects_to_https: bool,
     pub is_passthrough: bool,
     pub keeps_slashes: bool,
+    /// The path that the route matches.
+    pub path: Box<str>,
     pub chain: Option<Arc<Chain>>,
     pub target: Target,
     /// The service of forward authentication.
@@ -61,6 +66,7 @@ impl Compiler {
     ) -> Snapshot {
         let mut previous = std::mem::take(&mut self.counters);
         let mut routes = RouteTable::default();
+        let mut protected_paths: Option<RouteTable<_>> = None;
 
         // All nodes must select the same route among those with equal precedence.
         let mut services: Vec<_> = config.services.iter().collect();
@@ -79,8 +85,16 @@ impl Compiler {
                     errors.push(route_error(service, route, &error));
                 }
 
-                let target = Route::new(service, route, compiled.chain, counters, upstreams);
-                if let Err(error) = routes.insert(route, Arc::new(target)) {
+                let target =
+                    Arc::new(Route::new(service, route, compiled.chain, counters, upstreams));
+                let mut result = routes.insert(route, Arc::clone(&target));
+                if route.restricts_clients() && route.path.len() > 1 {
+                    let folded =
+                        HttpRoute { path: route.path.to_ascii_lowercase(), ..route.clone() };
+                    result =
+                        result.and(protected_paths.get_or_insert_default().insert(&folded, target));
+                }
+                if let Err(error) = result {
                     errors.push(route_error(service, route, &error));
                 }
             }
@@ -89,6 +103,7 @@ impl Compiler {
         let https_port = u16::try_from(config.settings.https_port).ok();
         Snapshot {
             routes,
+            protected_paths,
             certificates: self.certificates.load(config, errors),
             trusted_proxies: trusted_proxies(&config.settings, errors),
             https_port: https_port.filter(|port| ![0, Scheme::Https.default_port()].contains(port)),
@@ -120,6 +135,7 @@ impl Route {
             redirects_to_https: route.scheme() == RouteScheme::Redirect,
             is_passthrough: route.protocol() == BackendProtocol::TlsPassthrough,
             keeps_slashes: route.middleware.as_ref().is_some_and(|spec| spec.keep_slashes),
+            path: route.path.as_str().into(),
             chain,
             target: upstreams.target(&service.service_id, route),
             auth_target,

@@ -19,7 +19,7 @@ use swarm_spec::permission::{Need, route_need};
 use swarm_spec::route::{AuthResolver, unroutable_reason};
 
 use self::traefik::Translator;
-pub use self::traefik::has_routers;
+pub use self::traefik::{CONFIG_FILE_LABEL, IGNORE, has_routers, has_unread_config};
 
 /// The state of a service before and after a change. `None` means that it does not exist.
 pub type ServiceChange<'a> = (Option<&'a Service>, Option<&'a Service>);

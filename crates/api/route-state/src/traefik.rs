@@ -19,6 +19,7 @@ mod term;
 mod tests;
 
 use definitions::{Definitions, defines_middleware};
+pub use instance::{CONFIG_FILE_LABEL, IGNORE};
 use instance::{Exclusion, Instance};
 use labels::{Exposure, Labels};
 use merge::MergeError;
@@ -74,6 +75,11 @@ pub fn has_routers(service: &Service) -> bool {
 /// access.
 pub fn restricts_access(service: &Service, settings: &HttpSettings) -> Option<bool> {
     Instance::of(service, settings).map(|instance| instance.restricts_access())
+}
+
+/// Returns whether `service` runs Traefik with a configuration file that may restrict access.
+pub fn has_unread_config(service: &Service, settings: &HttpSettings) -> bool {
+    Instance::of(service, settings).is_some_and(|instance| instance.has_unread_config())
 }
 
 impl<'a> Translator<'a> {

@@ -24,7 +24,9 @@ pub use conflict::{Conflict, RouteIndex};
 pub use credentials::{redact_route, redact_routes, redact_user_labels, restore_redacted};
 pub use forward_auth::{AuthError, AuthResolver, AuthTarget};
 pub use host::{canonical_host, host_matches};
-pub use parse::{parse, parse_cookie_name, parse_header, parse_rate, parse_selector, parse_short};
+pub use parse::{
+    amend, parse, parse_cookie_name, parse_header, parse_rate, parse_selector, parse_short,
+};
 pub use path::canonical_path;
 pub use settings::canonicalize_settings;
 pub use swarm_api::route::*;

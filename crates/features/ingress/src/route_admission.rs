@@ -3,6 +3,7 @@
 //! `docs/design/http-ingress.md`.
 
 mod ports;
+mod protection;
 mod references;
 
 use swarm_access::error::ApiError;
@@ -46,6 +47,8 @@ pub fn admit(
         .filter(|(before, after)| has_new_routes(*before, after))
         .collect();
 
+    protection::check_converted_labels(&changed, locate)?;
+    protection::check_unread_config(tx)?;
     check_autoscaled_services(tx, locate)?;
     check_ingress_network(tx, &changed)?;
     check_conflicts(tx, &changed, locate)?;

@@ -96,6 +96,7 @@ async fn no_spelling_of_a_path_bypasses_authentication() {
     let middleware = Some(HttpMiddleware { basic_auth, ..HttpMiddleware::default() });
     let admin = HttpRoute { middleware, ..route("a.test", "/admin") };
     let proxy = TestProxy::start(&config([service("a", backend.address, [route("", "/"), admin])]));
+    assert_eq!(proxy.send(get("a.test", "/aDMIN/users")).await.status(), 401);
     let normalized = ["/admin", "//admin", "/./admin/", "/x/../admin", "/x/%2e%2E/%61dmin?a"];
     let ambiguous = ["/admin;x", "/admin%2fx", "/x/..%2fadmin", "/x/..;/admin", "/x\\..\\admin"];
     let malformed = ["/admin%00", "/%%36%31dmin", "/%2fadmin", "/\\admin", "/;/admin"];

@@ -1,12 +1,19 @@
 //! The service that runs Traefik itself. Its static configuration decides which services are
 //! exposed, and how.
 
+use swarm_api::object::Stored;
 use swarm_api::{
     ContainerSpec, EndpointSpec, HttpSettings, PortConfig, Protocol, Service, ServiceSpec,
 };
 
 use super::entry_points::EntryPoints;
 use super::labels::{Label, Options};
+
+/// Label of the Traefik service whose value [`IGNORE`] states that no site depends on a restriction
+/// in its configuration file.
+pub const CONFIG_FILE_LABEL: &str = "swarm.traefik-config-file";
+/// See [`CONFIG_FILE_LABEL`].
+pub const IGNORE: &str = "ignore";
 
 const STANDARD_PORTS: [u32; 2] = [80, 443];
 /// Names of the file that Traefik prefers to its command line and environment.
@@ -114,6 +121,12 @@ impl<'a> Instance<'a> {
         !self.constraints.is_empty() || self.entry_points.iter().any(EntryPoints::restricts_access)
     }
 
+    /// Returns whether the static configuration is in a file that no admin has declared irrelevant.
+    pub fn has_unread_config(&self) -> bool {
+        let label = self.service.labels().and_then(|labels| labels.get(CONFIG_FILE_LABEL));
+        self.entry_points.is_none() && label.is_none_or(|value| value != IGNORE)
+    }
+
     /// Returns the endpoint spec without the ports that the ingress takes over, if there are any.
     pub fn remaining_endpoint(&self) -> Option<EndpointSpec> {
         let mut endpoint = self.service.spec.as_ref()?.endpoint.clone()?;
@@ -131,7 +144,7 @@ impl<'a> Instance<'a> {
             let ports = ports.join(" and port ");
             warnings.push(format!("the HTTP ingress replaces Traefik on port {ports}"));
         }
-        if self.entry_points.is_none() {
+        if self.has_unread_config() {
             let warning = "Traefik's configuration file is not read: middleware of entry points \
                            and provider constraints in it do not apply";
             warnings.push(warning.to_owned());

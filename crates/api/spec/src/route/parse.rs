@@ -37,6 +37,54 @@ pub fn parse(text: &str) -> Result<HttpRoute, RouteError> {
     Ok(route)
 }
 
+/// Like [`parse`], for a value that replaces `old`. The result has the options of `old` that the
+/// value does not name, so that adding a certificate cannot remove a password.
+pub fn amend(old: &HttpRoute, text: &str) -> Result<HttpRoute, RouteError> {
+    let named = parse(text)?;
+
+    let mut kept = HttpRoute {
+        port: old.port,
+        protocol: old.protocol,
+        priority: old.priority,
+        ..HttpRoute::default()
+    };
+    if named.certificate.is_none() && named.scheme() != RouteScheme::Http {
+        kept.certificate.clone_from(&old.certificate);
+    }
+    kept.middleware.clone_from(&old.middleware);
+    if let (Some(kept), Some(named)) = (&mut kept.middleware, &named.middleware) {
+        clear_named_lists(kept, named);
+    }
+
+    let mut route = apply_fields(kept, text)?;
+    canonicalize(&mut route)?;
+    Ok(route)
+}
+
+/// Clears the repeatable options that `named` has. Appending to an `allow` list would admit the
+/// clients that the new list leaves out.
+fn clear_named_lists(kept: &mut HttpMiddleware, named: &HttpMiddleware) {
+    fn clear_if_named<T: Default + PartialEq>(kept: &mut T, named: &T) {
+        if *named != T::default() {
+            *kept = T::default();
+        }
+    }
+
+    clear_if_named(&mut kept.allow, &named.allow);
+    clear_if_named(&mut kept.redirects, &named.redirects);
+    clear_if_named(&mut kept.strip_prefixes, &named.strip_prefixes);
+    clear_if_named(&mut kept.request_headers, &named.request_headers);
+    clear_if_named(&mut kept.response_headers, &named.response_headers);
+    if let (Some(kept), Some(named)) = (&mut kept.forward_auth, &named.forward_auth) {
+        clear_if_named(&mut kept.response_headers, &named.response_headers);
+    }
+    // A secret and a list of users are two forms of one option.
+    if let (Some(kept), Some(_)) = (&mut kept.basic_auth, &named.basic_auth) {
+        kept.secret.clear();
+        kept.users.clear();
+    }
+}
+
 /// Parses the short syntax, `[http://]HOST[/PATH][:PORT]`.
 pub fn parse_short(text: &str) -> Result<HttpRoute, RouteError> {
     let mut route = split_short(text)?;
@@ -159,17 +207,29 @@ fn parse_port(text: &str) -> Result<u32, RouteError> {
 }
 
 fn parse_fields(text: &str) -> Result<HttpRoute, RouteError> {
+    apply_fields(HttpRoute::default(), text)
+}
+
+/// Sets the fields of `text` in `route`.
+fn apply_fields(mut route: HttpRoute, text: &str) -> Result<HttpRoute, RouteError> {
     let fields = mount::split_fields(text).map_err(RouteError::Fields)?;
 
-    let mut route = HttpRoute::default();
     let mut seen = BTreeSet::new();
     for (index, field) in fields.iter().enumerate() {
         let Some((key, value)) = field.split_once('=').filter(|(key, _)| is_key(key)) else {
             if index > 0 {
                 return Err(RouteError::invalid("field", field, FIELD_SYNTAX));
             }
-            route = split_short(field)?;
-            seen = keys_of_short_syntax(&route);
+            let short = split_short(field)?;
+            seen = keys_of_short_syntax(&short);
+            let port = if short.port == 0 { route.port } else { short.port };
+            route = HttpRoute {
+                host: short.host,
+                path: short.path,
+                scheme: short.scheme,
+                port,
+                ..route
+            };
             continue;
         };
 

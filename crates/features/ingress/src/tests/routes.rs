@@ -340,6 +340,42 @@ async fn labels_are_translated_atomically_and_follow_shared_middleware() {
 }
 
 #[tokio::test]
+async fn labels_are_not_served_until_an_admin_waives_the_configuration_file() {
+    let proxy = |labels: &[(&str, &str)]| {
+        let mut spec = routed("edge", &[]);
+        let labels = labels.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
+        spec.annotations.as_mut().unwrap().labels.extend(labels);
+        spec.task.as_mut().unwrap().container.as_mut().unwrap().image = "traefik:v3".into();
+        let ports = vec![PortConfig { published: 80, target: 80, ..Default::default() }];
+        ServiceSpec { endpoint: Some(EndpointSpec { ports, ..Default::default() }), ..spec }
+    };
+    let root = test_context().await;
+    assert_eq!(create(&root, proxy(&[])).await, "");
+    assert_eq!(create(&root, with_router("blog_web", "Host(`a.test`)", "")).await, "");
+    assert_contains(&set_http(&root, traefik(true)).await.unwrap_err(), "would become public");
+
+    service::remove(&root, RemoveServiceRequest { service: "edge".into() }).await.unwrap();
+    set_http(&root, traefik(true)).await.unwrap();
+    assert_contains(&create(&root, proxy(&[])).await, "would become public");
+    assert_eq!(create(&root, proxy(&[("swarm.traefik-config-file", "ignore")])).await, "");
+    assert_eq!(routes_of(&root, "blog_web").len(), 1);
+}
+
+#[tokio::test]
+async fn open_route_does_not_replace_a_protected_router() {
+    let root = test_context().await;
+    set_http(&root, traefik(true)).await.unwrap();
+    let converted = |routes: &[&str]| {
+        let routes = routes.iter().map(|text| parse(text).unwrap()).collect();
+        let spec = ServiceSpec { routes, ..with_router("shop_web", "Host(`a.test`)", "auth") };
+        shop_with(|stack| stack.services = vec![declare(spec)])
+    };
+    deploy(&root, converted(&[])).await.unwrap();
+    assert_contains(&deploy(&root, converted(&["a.test"])).await.unwrap_err(), "restrict access");
+    deploy(&root, converted(&["a.test,allow=10.0.0.0/8"])).await.unwrap();
+}
+
+#[tokio::test]
 async fn only_an_empty_list_reports_ignored_labels() {
     let context = test_context().await;
     let hints = async || {

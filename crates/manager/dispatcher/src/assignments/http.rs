@@ -2,6 +2,7 @@
 //! from the difference between two views. Nodes that must not serve some domains receive a version
 //! without them, which they share with all nodes that have the same restriction.
 
+mod identity_headers;
 mod service;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -10,8 +10,8 @@ use swarm_spec::route;
 // Route options of `service update`.
 #[derive(Args, Debug, Default, PartialEq)]
 pub struct RouteFlags {
-    /// Add an HTTP route, or replace the route with the same match (format: see --route of 'service
-    /// create')
+    /// Add an HTTP route, or change the named options of the route with the same match (format: see
+    /// --route of 'service create')
     #[arg(long, value_name = "ROUTE")]
     route_add: Vec<String>,
     /// Remove the HTTP routes with this host and path
@@ -48,7 +48,8 @@ impl RouteFlags {
             spec.routes.retain(|route| !is_selected(route));
         }
 
-        let added = parse_routes("--route-add", &self.route_add)?;
+        let added = self.route_add.iter().map(|text| added_route(&spec.routes, text));
+        let added: Vec<HttpRoute> = added.collect::<Result<_>>().context("--route-add")?;
         spec.routes.retain(|old| !added.iter().any(|new| new.matches_same_requests(old)));
         spec.routes.extend(added);
 
@@ -87,6 +88,21 @@ impl RouteFlags {
             }
         }
         Ok(())
+    }
+}
+
+/// Parses `text` as a change of the route with the same match, if there is one.
+fn added_route(routes: &[HttpRoute], text: &str) -> Result<HttpRoute> {
+    let new = route::parse(text)?;
+    let replaced: Vec<_> = routes.iter().filter(|old| new.matches_same_requests(old)).collect();
+    match replaced[..] {
+        [] => Ok(new),
+        [first, second] if first.middleware != second.middleware => bail!(
+            "route {} has different options for HTTP and HTTPS: name one with scheme=http or \
+             scheme=https, or remove both with --route-rm",
+            new.name()
+        ),
+        [old, ..] => Ok(route::amend(old, text)?),
     }
 }
 
@@ -158,5 +174,22 @@ mod tests {
         assert_eq!(orders, [UpdateOrder::StartFirst, UpdateOrder::StopFirst]);
         assert_eq!(update(&mut spec, &["a.test:81"], &["a.test/api"]).unwrap(), ["a.test:81"]);
         assert!(update(&mut spec, &[], &["b.test"]).is_err());
+    }
+
+    #[test]
+    fn change_of_a_route_keeps_the_options_that_it_does_not_name() {
+        let protected = "a.test:8080,allow=10.0.0.0/8,basic-auth-secret=users";
+        let mut spec = ServiceSpec::default();
+        spec.fill_defaults();
+        update(&mut spec, &[&format!("{protected},compress=true")], &[]).unwrap();
+        let mut expect = |add: &str, rm: &[&str], expected: &str| {
+            update(&mut spec, &[add], rm).unwrap();
+            assert_eq!(spec.routes, [route::parse(expected).unwrap()], "{add}");
+        };
+
+        let secured = format!("{protected},certificate-secret=tls");
+        expect("a.test,certificate-secret=tls,compress=false", &[], &secured);
+        expect("a.test,allow=10.1.0.0/16", &[], &secured.replace("10.0.0.0/8", "10.1.0.0/16"));
+        expect("a.test", &["a.test"], "a.test");
     }
 }

@@ -27,6 +27,7 @@ impl<'a> Resolver<'a> {
 
     pub(super) fn assignment(&self, service: &Service) -> HttpServiceAssignment {
         let mut routes = effective_routes(service).to_vec();
+        super::identity_headers::remove_forged(&mut routes);
         for middleware in routes.iter_mut().filter_map(|route| route.middleware.as_mut()) {
             if let Some(auth) = &mut middleware.basic_auth {
                 add_secret_users(self.view, auth);
