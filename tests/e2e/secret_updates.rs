@@ -87,7 +87,8 @@ fn encrypted_secrets_become_variables_and_are_updated() {
                   /run/secrets/*; tr '\\0' '\\n' < /proc/1/environ | grep ^TOKEN";
     let expected = "M-db M-env plain\n18\nuser: app\npassword: M-db\nTOKEN=M-one";
     assert_eq!(fixture.exec(script).ok(), expected.replace('M', MARKER));
-    fixture.encrypt("");
+    assert!(fixture.shell("swarmctl secret age-key").failure().contains("--cluster"));
+    fixture.encrypt("--cluster");
     assert!(deploy().ok().contains("Service shop_app is unchanged"));
 
     check_updates(&fixture);

@@ -22,7 +22,7 @@ pub enum ErrorKind {
     /// None of the keys is a recipient. Holds the file's recipients.
     #[error(
         "the file is not encrypted to an age key of this cluster or stack (its age recipients: \
-         {0}): add the recipient that 'swarmctl secret age-key [--stack STACK]' prints"
+         {0}): add the recipient that 'swarmctl secret age-key --stack STACK' prints"
     )]
     WrongKey(String),
     /// The data key is split between several key groups.

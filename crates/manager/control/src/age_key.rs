@@ -96,8 +96,7 @@ fn apply_request(
     if keys_in_scope > MAX_KEYS_PER_SCOPE || keys.len() > MAX_KEYS {
         return Err(ApiError::Conflict(format!(
             "too many age keys: the limit is {MAX_KEYS_PER_SCOPE} for the cluster and for each \
-             stack, and {MAX_KEYS} in total; remove old keys with 'swarmctl secret age-key \
-             --remove-previous'"
+             stack, and {MAX_KEYS} in total; remove old keys with the option --remove-previous"
         )));
     }
     Ok(())

@@ -1,6 +1,6 @@
 //! `swarmctl secret age-key`.
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use swarm_rpc::EnsureAgeKeyRequest;
@@ -10,9 +10,12 @@ use crate::output;
 
 #[derive(Args, Debug)]
 pub struct AgeKeyFlags {
-    /// Use the key that decrypts only the files of this stack (default: the cluster-wide key)
+    /// Use the key that decrypts only the files of this stack
     #[arg(long, value_name = "STACK", value_parser = NonEmptyStringValueParser::new())]
     stack: Option<String>,
+    /// Use the cluster-wide key, whose files every operator and followed repository can read
+    #[arg(long, conflicts_with = "stack")]
+    cluster: bool,
     /// Create a new key; files that are encrypted to previous keys can still be decrypted
     #[arg(long)]
     rotate: bool,
@@ -27,7 +30,13 @@ pub struct AgeKeyFlags {
 impl AgeKeyFlags {
     /// Prints the public key, which the managers create on first use.
     pub async fn run(self, client: &Client) -> Result<()> {
-        let Self { stack, rotate, remove_previous, all } = self;
+        let Self { stack, cluster, rotate, remove_previous, all } = self;
+        ensure!(
+            stack.is_some() || cluster,
+            "select a key: --stack STACK for the files of one stack, or --cluster for files that \
+             every operator and followed repository may read"
+        );
+
         let request =
             EnsureAgeKeyRequest { stack: stack.unwrap_or_default(), rotate, remove_previous };
         let response = call!(client, ensure_age_key, request)?;
