@@ -174,6 +174,8 @@ fn run_gitops_page(cluster: &Cluster) {
 
     page.set_variable("GIT_CONFIG_GLOBAL", "/dev/null");
     page.set_variable("REPOSITORY", &git.http_url("website"));
+    // Unlike the reader's server, this one has no TLS.
+    page.replace("swarmctl stack follow", "swarmctl stack follow --insecure");
     fs::write(page.file("token.txt"), GitServer::CREDENTIALS).unwrap();
 
     page.run(cluster);

@@ -48,7 +48,7 @@ impl Fixture {
     }
 
     fn follow(&self, stack: &str, flags: &str) -> String {
-        format!("stack follow {flags} {stack} {}", self.git.http_url(stack))
+        format!("stack follow --insecure {flags} {stack} {}", self.git.http_url(stack))
     }
 
     /// Waits until `node` reports this sync state and applied commit.

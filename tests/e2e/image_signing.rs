@@ -60,7 +60,7 @@ impl Fixture {
         let (label, credentials) = ("com.docker.stack.namespace", GitServer::CREDENTIALS);
         let create = format!("swarmctl secret create --label {label}={stack} {stack}_git -");
         self.shell("m1", &format!("echo {credentials} | {create}")).ok();
-        format!("stack follow -q --credentials {stack}_git {stack} {}", self.git.http_url("app"))
+        format!("stack follow --insecure -q --credentials {stack}_git {stack} {}", self.git.http_url("app"))
     }
 }
 

@@ -333,13 +333,17 @@ fn followed_stack_uses_a_private_registry_and_reports_a_failed_commit(f: &Fixtur
     // The node does not have the image yet, so the build must pull it.
     let build = format!("build: {{context: ., dockerfile_inline: 'FROM {image}'}}");
     git.push("theme", &format!("services: {{web: {{{build}, deploy: {{replicas: 0}}}}}}"));
-    let follow = "stack follow -q --credentials git --registry-auth login --allow builds";
+    let follow =
+        "stack follow --insecure -q --credentials git --registry-auth login --allow builds";
     f.ctl(&format!("{follow} theme {}", git.http_url("theme"))).ok();
     f.ctl("stack rm theme").ok();
 
     git.push("blog", &web(&image, "httpd -f -p 80", "2m"));
     let url = git.http_url("blog");
-    f.ctl(&format!("stack follow -q --credentials git --registry-auth login blog {url}")).ok();
+    f.ctl(&format!(
+        "stack follow --insecure -q --credentials git --registry-auth login blog {url}"
+    ))
+    .ok();
     let status = || f.ctl("stack ls --format '{{.Sync}}, {{.Result}}'").ok();
     assert_eq!(status(), "synced, succeeded");
 

@@ -101,7 +101,7 @@ fn followed_stack_is_checked(fixture: &Fixture<'_>) {
     let secret = format!("echo {} | swarmctl secret create git -", GitServer::CREDENTIALS);
     fixture.cluster.shell("m1", &secret).ok();
     let url = fixture.git.http_url("git");
-    let follow = format!("stack follow -d --credentials git --allow 'image={RULE}/*' git {url}");
+    let follow = format!("stack follow --insecure -d --credentials git --allow 'image={RULE}/*' git {url}");
     fixture.run(&follow).ok();
     eventually("the sync is rejected", || {
         let text = fixture.run("stack inspect git").ok();

@@ -61,7 +61,7 @@ impl Releases {
 
         releases.push(0);
         let url = releases.git.http_url("shop");
-        let flags = "-q --interval 5s --credentials git --allow domain=shop.test";
+        let flags = "-q --insecure --interval 5s --credentials git --allow domain=shop.test";
         run.ctl("m1", &format!("stack follow {flags} shop {url}")).unwrap();
         releases
     }

@@ -79,6 +79,12 @@ impl Page {
         self.add_program(&find_tool(name));
     }
 
+    /// Replaces a part of the page's commands.
+    pub fn replace(&mut self, from: &str, to: &str) {
+        assert!(self.text.contains(from), "{} lacks {from:?}", self.path);
+        self.text = self.text.replace(from, to);
+    }
+
     /// Runs the commands, connected to m1 as in the tutorial. Returns the commands and their
     /// output, and panics if one fails.
     pub fn run(&self, cluster: &Cluster) -> String {

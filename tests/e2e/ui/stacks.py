@@ -103,6 +103,8 @@ def follow(page, url):
     status = page.locator(".stack-status")
     click(page, "Git", "Follow a repository")
     page.get_by_label("Repository URL").fill(url)
+    page.get_by_text("More options").click()
+    page.get_by_label("Accept an http:// URL").check()
     page.get_by_label("Credentials secret").fill("missing")
     click(page, "Follow")
     expect(page.get_by_role("alert")).to_contain_text("secret missing not found")

@@ -42,6 +42,9 @@ pub async fn follow(
         }
 
         let stored = tx.view().by_name::<Stack>(name).cloned();
+        if transport == Scheme::Http && !request.insecure {
+            check_keeps_url(stored.as_ref(), &spec)?;
+        }
         let is_new = stored.is_none();
         let mut stack = stored.unwrap_or_else(|| revision::new_stack(context.nth_new_id(0), name));
 
@@ -54,6 +57,7 @@ pub async fn follow(
 
         let follow = stack.follow.get_or_insert_default();
         follow.spec = Some(spec.clone());
+        follow.followed_by.clone_from(&context.user);
         // An operator would otherwise obtain a signature for any content.
         follow.sign_builds = is_admin;
 
@@ -71,11 +75,6 @@ pub async fn follow(
     })
     .await?;
 
-    if transport == Scheme::Http {
-        let warning = "HTTP is not encrypted: anyone on the network path can read the credentials \
-                       and change what is deployed";
-        response.warnings.push(warning.into());
-    }
     if policy::stored(&context.store.view(), name).is_some_and(StackPolicy::has_host_access) {
         let warning = format!(
             "stack {name} has host access: anyone who can push to the repository controls the nodes"
@@ -84,6 +83,21 @@ pub async fn follow(
     }
     response.warnings.extend(unsigned_builds_warning(context));
     Ok(response)
+}
+
+/// Rejects an unencrypted URL, unless the stack already sends the same credentials there.
+fn check_keeps_url(stored: Option<&Stack>, spec: &FollowSpec) -> Result<(), ApiError> {
+    let old = stored.and_then(|stack| stack.follow.as_ref()?.spec.as_ref());
+    if old
+        .is_some_and(|old| old.url == spec.url && old.credentials_secret == spec.credentials_secret)
+    {
+        return Ok(());
+    }
+
+    let message = "HTTP is not encrypted, so anyone on the network path could read the credentials \
+                   and change what is deployed: use an https:// or SSH URL, or accept that with \
+                   --insecure";
+    Err(ApiError::Invalid(message.into()))
 }
 
 /// Rejects an admin's request that keeps a value of an operator, which could change what is built

@@ -25,7 +25,7 @@ async fn follow_with(
 ) -> Result<(), String> {
     let allow = permissions.split_whitespace().map(str::to_owned).collect();
     let request =
-        FollowStackRequest { stack: "shop".into(), spec: Some(spec), allow, variables: None };
+        FollowStackRequest { stack: "shop".into(), spec: Some(spec), allow, ..Default::default() };
     follow::follow(context, request).await.map(drop).map_err(|error| error.to_string())
 }
 
@@ -329,8 +329,12 @@ async fn variables_are_hidden_and_their_change_starts_a_sync() {
         Some(VariableChanges { set, remove: Vec::new() })
     };
     let spec = Some(repository());
-    let request =
-        FollowStackRequest { stack: "shop".into(), spec, allow: Vec::new(), variables: set("a") };
+    let request = FollowStackRequest {
+        stack: "shop".into(),
+        spec,
+        variables: set("a"),
+        ..Default::default()
+    };
     follow::follow(&root, request).await.unwrap();
     follow(&root, repository()).await.unwrap();
     assert_eq!(get(&root).await.variables, ["PASSWORD"]);
@@ -357,8 +361,8 @@ async fn admin_follows_only_after_replacing_the_variables_of_operators() {
         let request = FollowStackRequest {
             stack: "shop".into(),
             spec: Some(repository()),
-            allow: Vec::new(),
             variables: Some(VariableChanges { set, remove: Vec::new() }),
+            ..Default::default()
         };
         follow::follow(context, request).await.unwrap();
     };
@@ -372,4 +376,38 @@ async fn admin_follows_only_after_replacing_the_variables_of_operators() {
     follow(&root, repository()).await.unwrap();
     allow(&root, "shop", "host-access").await;
     assert_eq!(stored::<Stack>(&root, "shop").variable_values()["DIR"], "/srv");
+}
+
+#[tokio::test]
+async fn new_unencrypted_url_needs_consent() {
+    let root = test_context().await;
+    let plain =
+        |path: &str| FollowSpec { url: format!("http://example.com/{path}"), ..repository() };
+    assert!(follow(&root, plain("a")).await.unwrap_err().contains("--insecure"));
+
+    let spec = Some(plain("a"));
+    let request =
+        FollowStackRequest { stack: "shop".into(), spec, insecure: true, ..Default::default() };
+    follow::follow(&root, request).await.unwrap();
+    follow(&root, FollowSpec { prune: true, ..plain("a") }).await.unwrap();
+    assert!(follow(&root, plain("b")).await.is_err());
+}
+
+#[tokio::test]
+async fn revocation_suspends_only_what_the_client_has_set_up() {
+    let (root, mut operator) = root_and_operator(&["shop"]).await;
+    let client = operator.client.clone().unwrap();
+    operator.user.clone_from(&client.name);
+    let revoke = async |client: &ApiClient| {
+        root.write(|tx| handlers::follow::suspend_followed_by(&root, tx, client)).await.unwrap();
+    };
+
+    follow(&operator, repository()).await.unwrap();
+    let running = begin(&root, "a");
+    revoke(&ApiClient { name: "other".into(), ..client.clone() }).await;
+    assert_eq!(state(&root).state(), SyncState::Pending);
+
+    revoke(&client).await;
+    assert_eq!(state(&root).state(), SyncState::Suspended);
+    assert!(finish(&running, shop("a", "a")).await.unwrap_err().contains("superseded"));
 }

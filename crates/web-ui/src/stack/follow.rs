@@ -56,6 +56,7 @@ fn more_options(spec: &FollowSpec, permissions: &Permissions) -> Html {
         (input("webhook", "Webhook secret", &spec.webhook_secret, webhook_hint))
         (lines("known_hosts", "SSH host keys", &spec.known_hosts, "The output of ssh-keyscan."))
         (lines("ca", "CA certificates", &spec.ca_pem, "For a private CA, in PEM format."))
+        (checkbox("insecure", "on", "Accept an http:// URL (--insecure)", false))
         @if permissions.is_admin() { (lines("allow", "Additional permissions", "", allow_hint)) }
     }
 }
@@ -104,5 +105,7 @@ pub fn parse(fields: &[(String, String)]) -> Result<FollowStackRequest, FormErro
     };
     let stack = fields.trimmed("stack").to_owned();
     let variables = Some(variable_changes(fields)?);
-    Ok(FollowStackRequest { stack, spec: Some(spec), allow: fields.lines("allow"), variables })
+    let allow = fields.lines("allow");
+    let insecure = !fields.trimmed("insecure").is_empty();
+    Ok(FollowStackRequest { stack, spec: Some(spec), allow, variables, insecure })
 }

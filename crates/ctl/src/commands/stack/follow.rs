@@ -42,6 +42,9 @@ pub struct FollowFlags {
     /// certificates)
     #[arg(long, value_name = "FILE")]
     ca: Option<String>,
+    /// Accept an http:// URL, over which the network can read the credentials and forge commits
+    #[arg(long)]
+    insecure: bool,
     /// Enable the webhook, and authenticate its requests with this secret
     #[arg(long, value_name = "SECRET")]
     webhook_secret: Option<String>,
@@ -91,6 +94,7 @@ impl FollowFlags {
             stack: self.stack.clone(),
             spec: Some(spec),
             allow: self.allow,
+            insecure: self.insecure,
             variables: variables::changes(&self.env, Vec::new())?,
         };
         self.wait.run(client, &self.stack, async { call!(client, follow_stack, request) }).await

@@ -2,6 +2,7 @@
 //! recorded in their transaction. The gitops feature performs the syncs.
 
 use swarm_access::error::ApiError;
+use swarm_api::object::Stored;
 use swarm_raft_store::{Transaction, View};
 use swarm_rpc::prelude::*;
 
@@ -82,6 +83,30 @@ fn with_trust_warnings(view: &View, name: &str, attempt: &SyncAttempt) -> SyncAt
         warnings: violations.chain(attempt.warnings.clone()).collect(),
         ..attempt.clone()
     }
+}
+
+/// Suspends the stacks whose repository the revoked `client` has selected. The client could otherwise
+/// keep deploying by pushing to it.
+pub fn suspend_followed_by(
+    context: &ControlContext,
+    tx: &mut Transaction,
+    client: &ApiClient,
+) -> Result<(), ApiError> {
+    let reason = format!("{}, who selected the repository, was revoked", client.name);
+    let view = tx.view().clone();
+    for stack in view.all::<Stack>() {
+        let Some(follow) = &stack.follow else { continue };
+        let is_selected_by_client = if follow.followed_by.is_empty() {
+            // Version 0.1 has recorded only whether it was an admin.
+            !follow.sign_builds && client.stacks.iter().any(|name| name == stack.name())
+        } else {
+            follow.followed_by == client.name
+        };
+        if is_selected_by_client {
+            advance(context, tx, stack.name(), Transition::Suspend(&reason))?;
+        }
+    }
+    Ok(())
 }
 
 /// Applies `transition` to a followed stack.

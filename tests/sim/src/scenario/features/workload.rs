@@ -219,7 +219,7 @@ fn follow_request() -> FollowStackRequest {
         interval: Some(to_proto(SHORT_PERIOD)),
         ..Default::default()
     };
-    FollowStackRequest { stack: STACK.into(), spec: Some(spec), allow: Vec::new(), variables: None }
+    FollowStackRequest { stack: STACK.into(), spec: Some(spec), ..Default::default() }
 }
 
 fn service_specs(digest: &str) -> Result<Vec<ServiceSpec>, SetupError> {
