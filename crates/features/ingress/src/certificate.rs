@@ -8,6 +8,7 @@
 mod acme;
 mod admission;
 mod challenge;
+pub(crate) mod export;
 pub(crate) mod exposure;
 pub(crate) mod handlers;
 mod hook;

@@ -18,6 +18,8 @@ swarm_control::control_service! {
     list_routes(ListRoutesRequest) -> ListRoutesResponse = route_status::list;
     list_certificates(ListCertificatesRequest) -> ListCertificatesResponse =
         certificate::handlers::list;
+    get_route_authority(GetRouteAuthorityRequest) -> GetRouteAuthorityResponse =
+        certificate::export::authority;
     renew_route_certificate(RenewRouteCertificateRequest) -> RenewRouteCertificateResponse =
         certificate::handlers::renew,
         audit |request, view| describe_existing::<Certificate>(view, &request.certificate);

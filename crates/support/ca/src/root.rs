@@ -13,6 +13,7 @@ use rustls_pki_types::pem::PemObject;
 use time::OffsetDateTime;
 use zeroize::Zeroizing;
 
+pub(crate) use self::cross::copy_name;
 use crate::CaError;
 use crate::digest::der_digest;
 

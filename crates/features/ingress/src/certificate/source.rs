@@ -13,7 +13,7 @@ use swarm_ca::http::{covers, parse_certificate};
 use swarm_raft_store::View;
 
 /// Domains that public CAs do not issue certificates for.
-const PRIVATE_DOMAINS: [&str; 10] =
+pub(super) const PRIVATE_DOMAINS: [&str; 10] =
     ["localhost", "local", "internal", "test", "example", "invalid", "arpa", "lan", "home", "corp"];
 
 /// Returns the hosts that require a certificate, with the setting of their routes. `None` leaves

@@ -57,3 +57,32 @@ fn wildcard_covers_one_label() {
     assert!(!covers(&issue("a.example.com"), "*.example.com"));
     assert!(covers(&issue("2001:db8::1"), "2001:db8:0::1"));
 }
+
+#[test]
+fn constrained_authority_vouches_only_for_its_names() {
+    use rustls::client::danger::ServerCertVerifier;
+
+    let now = SystemTime::now();
+    let authority = HttpAuthority::generate("c1", now).unwrap();
+    let is_trusted = |names: &[&str], host: &str| {
+        let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
+        let pem = authority.constrained_certificate(&names).unwrap();
+        let mut roots = rustls::RootCertStore::empty();
+        roots.add(CertificateDer::from_pem_slice(pem.as_bytes()).unwrap()).unwrap();
+        let provider = rustls::crypto::aws_lc_rs::default_provider().into();
+        let verifier =
+            rustls::client::WebPkiServerVerifier::builder_with_provider(roots.into(), provider);
+
+        let chain = authority.issue(host, now).unwrap().chain_pem;
+        let leaf = CertificateDer::from_pem_slice(chain.as_bytes()).unwrap();
+        let name = rustls_pki_types::ServerName::try_from(host).unwrap();
+        let time = rustls_pki_types::UnixTime::now();
+        verifier.build().unwrap().verify_server_cert(&leaf, &[], &name, &[], time).is_ok()
+    };
+
+    assert!(is_trusted(&["internal", "192.0.2.1"], "wiki.internal"));
+    assert!(is_trusted(&["internal", "192.0.2.1"], "192.0.2.1"));
+    assert!(!is_trusted(&["internal"], "bank.example.com"));
+    assert!(!is_trusted(&["internal"], "192.0.2.1"));
+    assert!(!is_trusted(&["192.0.2.1"], "bank.example.com"));
+}

@@ -47,7 +47,7 @@ pub(super) fn parse_certificate(root: &Root) -> Result<X509Certificate<'_>, CaEr
 }
 
 /// Copies a distinguished name exactly, because chain building compares the encoded names.
-fn copy_name(subject: &X509Name<'_>) -> Result<DistinguishedName, CaError> {
+pub(crate) fn copy_name(subject: &X509Name<'_>) -> Result<DistinguishedName, CaError> {
     let mut name = DistinguishedName::new();
     for attribute in subject.iter_attributes() {
         let oid: Vec<u64> = attribute.attr_type().iter().map(Iterator::collect).unwrap_or_default();

@@ -63,7 +63,10 @@ impl<'a> Notes<'a> {
         process::run(&mut deploy)?;
 
         let ca_file = cluster.network.directory.join("ca.pem");
-        fs::write(&ca_file, process::capture(&mut cluster.swarmctl("certificate ca"))?)?;
+        fs::write(
+            &ca_file,
+            process::capture(&mut cluster.swarmctl("certificate ca --unrestricted"))?,
+        )?;
 
         let notes = Self { cluster, ca_file, acknowledged: Mutex::default() };
         notes.wait_until_serving()?;
