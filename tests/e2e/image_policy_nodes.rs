@@ -61,7 +61,7 @@ fn only_signed_images_run_on_a_node() {
         fixture.run(&format!("run {flags} {image} sleep 1000")).ok();
         fixture.run(&format!("service create -d --replicas 0 --name {name} {image}")).ok();
     }
-    fixture.run(&format!("trust policy add --key {TRUSTED_KEY} {RULE}")).ok();
+    fixture.run(&format!("trust policy add --allow-unmatched --key {TRUSTED_KEY} {RULE}")).ok();
     cases!(
         fixture,
         [

@@ -32,6 +32,10 @@ fn scans_an_image_that_only_a_worker_has() {
     let failed = cluster.shell("w1", "swarmctl image scan --fail-on high app");
     assert!(failed.code == Some(1) && failed.stdout.contains("CVE-2099-0001"), "{failed:?}");
     assert!(failed.stderr.contains("1 vulnerability of severity high"), "{failed:?}");
+    succeed("w1", "tar -cT /dev/null | swarmctl image import - empty");
+    let failed = cluster.shell("w1", "swarmctl image scan --fail-on high empty");
+    assert!(failed.code == Some(1) && failed.stderr.contains("inconclusive"), "{failed:?}");
+    succeed("w1", "swarmctl image scan --fail-on high --allow-incomplete empty");
     assert!(succeed("m1", "swarmctl scan db status").contains("m1 (ready)"));
 
     // A damaged database fails one scan, and is then unpacked again.

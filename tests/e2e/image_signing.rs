@@ -60,7 +60,10 @@ impl Fixture {
         let (label, credentials) = ("com.docker.stack.namespace", GitServer::CREDENTIALS);
         let create = format!("swarmctl secret create --label {label}={stack} {stack}_git -");
         self.shell("m1", &format!("echo {credentials} | {create}")).ok();
-        format!("stack follow --insecure -q --credentials {stack}_git {stack} {}", self.git.http_url("app"))
+        format!(
+            "stack follow --insecure -q --credentials {stack}_git {stack} {}",
+            self.git.http_url("app")
+        )
     }
 }
 
@@ -154,8 +157,9 @@ fn only_admins_on_managers_sign(f: &Fixture) {
 
 fn stack_builds_are_signed_for_admins(f: &Fixture) {
     // The policy applies to the pushed image, not to its name before the build.
-    f.ctl("trust policy add --key ci localhost:5000").ok();
+    assert_fails(f.ctl("trust policy add --key ci localhost:5000"), "--allow-unmatched");
     f.ctl("trust policy add --deny '*'").ok();
+    f.ctl("trust policy add --key ci localhost:5000").ok();
     assert_fails(f.ctl("stack deploy -q --no-build -c app/compose.yaml manual"), "trust policy");
     f.ctl("stack deploy -q -c app/compose.yaml manual").ok();
     assert_eq!(f.signers(&f.service_image("manual_web")), "ci");

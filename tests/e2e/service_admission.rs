@@ -55,7 +55,7 @@ fn only_signed_images_are_deployed() {
         let signed = fixture.signed.pinned();
         fixture.run(&format!("service update -d --image {signed} old{index}")).ok();
     }
-    fixture.run(&format!("trust policy add --key {TRUSTED_KEY} {RULE}")).ok();
+    fixture.run(&format!("trust policy add --allow-unmatched --key {TRUSTED_KEY} {RULE}")).ok();
     cases!(
         fixture,
         [
@@ -101,7 +101,8 @@ fn followed_stack_is_checked(fixture: &Fixture<'_>) {
     let secret = format!("echo {} | swarmctl secret create git -", GitServer::CREDENTIALS);
     fixture.cluster.shell("m1", &secret).ok();
     let url = fixture.git.http_url("git");
-    let follow = format!("stack follow --insecure -d --credentials git --allow 'image={RULE}/*' git {url}");
+    let follow =
+        format!("stack follow --insecure -d --credentials git --allow 'image={RULE}/*' git {url}");
     fixture.run(&follow).ok();
     eventually("the sync is rejected", || {
         let text = fixture.run("stack inspect git").ok();

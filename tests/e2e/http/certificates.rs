@@ -119,7 +119,7 @@ fn web_ui_gets_an_acme_certificate_without_any_route() {
 }
 
 fn cluster_ca_is_the_default(f: &Fixture) {
-    f.ctl("certificate ca > cluster.pem").ok();
+    f.ctl("certificate ca --domain example.com > cluster.pem").ok();
     f.wait_served("web.example.com", "cluster.pem");
     let error = f.add_route("early.example.com,certificate=acme").failure();
     assert!(error.contains("ACME is not enabled"), "{error}");

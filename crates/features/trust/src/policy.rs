@@ -37,6 +37,9 @@ pub async fn add_rule(
     context
         .write_idempotent(|tx| {
             let mut cluster = stored_cluster(tx.view())?.clone();
+            if !request.allow_unmatched {
+                check_covers_unmatched(&cluster, &rule)?;
+            }
             insert(&mut cluster, rule.clone(), request.replace)?;
             if let Some(root) = &request.trusted_root {
                 let policy = cluster.trust_policy.get_or_insert_default();
@@ -48,6 +51,22 @@ pub async fn add_rule(
 
     warnings.extend(nodes::await_policy(context).await);
     Ok(AddTrustRuleResponse { prefix: rule.prefix, warnings })
+}
+
+/// Rejects the first enforced rule unless a rule for `*` decides about all other images. Anyone who
+/// can deploy could otherwise avoid the rule by renaming an image.
+fn check_covers_unmatched(cluster: &Cluster, rule: &TrustRule) -> Result<(), ApiError> {
+    let mut existing = cluster.trust_policy.iter().flat_map(|policy| &policy.rules);
+    let is_decided = existing.any(|other| other.is_enforced() || other.prefix == "*");
+    if is_decided || !rule.is_enforced() || rule.prefix == "*" {
+        return Ok(());
+    }
+
+    Err(ApiError::Conflict(format!(
+        "images outside of {} would remain allowed, so renaming an image would avoid this rule: \
+         first run 'swarmctl trust policy add --deny \"*\"', or accept that with --allow-unmatched",
+        rule.prefix
+    )))
 }
 
 /// Returns warnings for a valid rule that may not have the intended effect.
@@ -156,6 +175,21 @@ mod tests {
         let rules = cluster.trust_policy.unwrap().rules;
         let prefixes: Vec<&str> = rules.iter().map(|rule| rule.prefix.as_str()).collect();
         assert_eq!(prefixes, ["*", "localhost:5000", "m1:5000/shop"]);
+    }
+
+    #[test]
+    fn first_enforced_rule_needs_a_decision_about_other_images() {
+        let warning = |prefix| TrustRule { mode: TrustMode::Warn.into(), ..rule(prefix, &[]) };
+        let accepts = |rules: Vec<TrustRule>, new: TrustRule| {
+            let trust_policy = Some(TrustPolicy { rules, ..TrustPolicy::default() });
+            check_covers_unmatched(&Cluster { trust_policy, ..Cluster::default() }, &new).is_ok()
+        };
+        assert!(!accepts(vec![], rule("ghcr.io", &[])));
+        assert!(!accepts(vec![warning("ghcr.io")], rule("ghcr.io", &[])));
+        assert!(accepts(vec![], warning("ghcr.io")));
+        assert!(accepts(vec![], rule("*", &[])));
+        assert!(accepts(vec![warning("*")], rule("ghcr.io", &[])));
+        assert!(accepts(vec![rule("quay.io", &[])], rule("ghcr.io", &[])));
     }
 
     #[test]

@@ -1,14 +1,17 @@
 //! `swarmctl image scan`.
 
+use std::collections::BTreeSet;
 use std::time::SystemTime;
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
 use swarm_api::{ScanReport, VulnerabilityFinding, VulnerabilitySeverity};
 use swarm_docker_types::time::rfc3339;
-use swarm_rpc::{ScanImageRequest, ScanImageResponse, ScanOutput};
+use swarm_rpc::{
+    ListNodesRequest, ResolveImageRequest, ScanImageRequest, ScanImageResponse, ScanOutput,
+};
 
-use crate::client::{Client, into_local_response};
+use crate::client::{Client, call, into_local_response};
 use crate::commands::scan::with_finding;
 use crate::output::format::OutputFormat;
 use crate::output::listing::{Column, ListFlags, Listing};
@@ -33,6 +36,9 @@ pub struct ScanFlags {
     /// With --fail-on, only warn if the database is outdated
     #[arg(long, requires = "fail_on")]
     allow_outdated_db: bool,
+    /// With --fail-on, only warn if the scan may have missed packages or platforms
+    #[arg(long, requires = "fail_on")]
+    allow_incomplete: bool,
     #[command(flatten)]
     list: ListFlags,
     /// Image on this node or in a registry
@@ -40,10 +46,16 @@ pub struct ScanFlags {
 }
 
 impl ScanFlags {
-    /// Prints the findings, and then fails if they or the age of the database violate `--fail-on`.
+    /// Prints the findings, and then fails if they violate `--fail-on`, or if the scan cannot show
+    /// that they do not.
     pub async fn run(self, client: &Client) -> Result<()> {
         let response = request_scan(client, self.image.clone(), ScanOutput::Report).await?;
-        let report = response.report.context("the manager returned no report")?;
+        let mut report = response.report.context("the manager returned no report")?;
+        if has_unscanned_platforms(client, &self.image).await {
+            let warning = "only the image for this node's platform was scanned: scan it on a node \
+                           of each other platform too";
+            report.warnings.push(warning.into());
+        }
         let outdated =
             report.database.clone().unwrap_or_default().outdated_warning(SystemTime::now());
         self.print(&response.image, &report, outdated.as_ref())?;
@@ -66,6 +78,13 @@ impl ScanFlags {
         {
             let found = count_text(failing);
             bail!("image {} has {found} of severity {} or higher", self.image, limit.as_str());
+        }
+        if self.fail_on.is_some() && !report.warnings.is_empty() && !self.allow_incomplete {
+            bail!(
+                "the scan of image {} is inconclusive because of the warnings above: to accept \
+                 that, pass --allow-incomplete",
+                self.image
+            );
         }
         Ok(())
     }
@@ -113,6 +132,23 @@ pub(super) async fn request_scan(
     let auth = registry_auth::try_auth_for(&reference).await;
     let request = ScanImageRequest { reference, auth, output: output.into() };
     into_local_response(client.images().scan_image(request).await)
+}
+
+/// Returns whether the image has several platforms, and the nodes several architectures. A worker
+/// cannot list the nodes, and an image that no registry has was built for one platform.
+async fn has_unscanned_platforms(client: &Client, image: &str) -> bool {
+    let Ok(listed) = call!(client, list_nodes, ListNodesRequest::default()) else { return false };
+    let platforms =
+        listed.nodes.iter().filter_map(|node| node.description.as_ref()?.platform.as_ref());
+    let architectures: BTreeSet<_> = platforms.map(|platform| &platform.architecture).collect();
+    if architectures.len() < 2 {
+        return false;
+    }
+
+    let auth = registry_auth::try_auth_for(image).await;
+    let request = ResolveImageRequest { reference: image.to_owned(), auth, ..Default::default() };
+    let resolved = into_local_response(client.images().resolve_image(request).await);
+    resolved.is_ok_and(|resolved| resolved.platforms.len() > 1)
 }
 
 fn count_from(findings: &[VulnerabilityFinding], limit: VulnerabilitySeverity) -> usize {

@@ -15,7 +15,7 @@ pub async fn policy(context: Context) -> Panel {
     let policy = call!(context.client, list_trust_keys, ListTrustKeysRequest {})?;
 
     let rules = if policy.rules.is_empty() {
-        let command = "swarmctl trust policy add --key release registry.example.com";
+        let command = "swarmctl trust policy add --mode warn --key release registry.example.com";
         empty("No rules yet, so every image may run. To require a signature:", command)
     } else {
         let rows = policy.rules.iter().map(|rule| rule_row(rule, &policy.keys));

@@ -24,9 +24,10 @@ pub struct AddFlags {
     #[arg(long, value_name = "FILE", requires = "identity")]
     trusted_root: Option<String>,
     /// Reject signatures that do not name the image's repository, such as the default ones of
-    /// cosign 3
-    #[arg(long)]
-    require_repository: bool,
+    /// cosign 3, which can be copied to any repository (default: true)
+    #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    #[arg(value_name = "true|false")]
+    require_repository: Option<bool>,
     /// Highest vulnerability severity to allow: negligible, low, medium, high or critical
     #[arg(long, value_name = "SEVERITY")]
     max_severity: Option<VulnerabilitySeverity>,
@@ -40,6 +41,9 @@ pub struct AddFlags {
     /// Effect of a violation: enforce or warn
     #[arg(long, value_name = "MODE", default_value = "enforce", value_parser = parse_mode)]
     mode: TrustMode,
+    /// Add the first enforced rule although images that match no rule remain allowed
+    #[arg(long)]
+    allow_unmatched: bool,
     /// Replace the existing rule for the prefix
     #[arg(long)]
     replace: bool,
@@ -62,6 +66,7 @@ impl AddFlags {
             Some(file) => Some(input::read_text(file).await?.into_bytes()),
             None => None,
         };
+        let has_signers = !self.key.is_empty() || !self.identity.is_empty();
         let issuer = self.issuer.unwrap_or_default();
         let identities = self
             .identity
@@ -75,11 +80,16 @@ impl AddFlags {
             keys: self.key,
             identities,
             max_severity: self.max_severity.map(Into::into),
-            require_repository: self.require_repository,
+            require_repository: self.require_repository.unwrap_or(has_signers),
             allow_local: self.allow_local,
         };
 
-        let request = AddTrustRuleRequest { rule: Some(rule), replace: self.replace, trusted_root };
+        let request = AddTrustRuleRequest {
+            rule: Some(rule),
+            replace: self.replace,
+            trusted_root,
+            allow_unmatched: self.allow_unmatched,
+        };
         let response = call!(client, add_trust_rule, request)?;
         super::print_warnings(&response.warnings);
         Ok(output::line(response.prefix)?)
