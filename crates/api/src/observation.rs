@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use crate::readiness::{ContainerPort, ContainerPorts, MAX_REQUESTS};
+use crate::readiness::{ContainerPort, ContainerPorts, MAX_CHECKED_PORTS, MAX_REQUESTS};
 use crate::{ListeningSockets, Task, TaskObservations};
 
 /// Maximum number of sockets, mounts or names in the observations of a task.
@@ -30,6 +30,8 @@ impl TaskObservations {
 
         if let Some(result) = &mut self.readiness {
             result.http_statuses.truncate(MAX_REQUESTS);
+            result.steady_ports.retain(|port| port.len() <= "65535/sctp".len());
+            result.steady_ports.truncate(MAX_CHECKED_PORTS);
         }
 
         if let Some(sockets) = &mut self.listening {

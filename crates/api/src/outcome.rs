@@ -54,6 +54,11 @@ impl DeployOutcome {
 }
 
 impl Service {
+    /// Returns the number of the current revision. The service must include its history.
+    pub fn revision_number(&self) -> u64 {
+        self.history.last().map_or(1, |revision| revision.number + 1)
+    }
+
     /// Returns the outcome of version `number`. That of the `current` version is not stored.
     pub fn outcome_of<'a>(
         &'a self,

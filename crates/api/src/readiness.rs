@@ -1,19 +1,22 @@
 //! When a task is ready: the ports on which it listens, and its answers to the requests of routes.
 //!
 //! The managers give each task a [`ReadinessCheck`], and its node reports a [`ReadinessResult`].
-//! "Readiness" in `docs/design/orchestration.md` has the rule.
+//! "Readiness" in `docs/design/orchestration.md` has the rule, and [`crate::deployment_failure`]
+//! says when a deployment fails.
 
-use std::collections::BTreeSet;
-use std::fmt;
+mod closed_port;
+mod port;
+
 use std::time::Duration;
 
-use crate::object::Stored;
 use crate::time::to_std;
 use crate::{
-    BackendProtocol, ContainerSpec, HttpRoute, ListeningSockets, NetworkAttachment, PortConfig,
-    Protocol, ReadinessCheck, ReadinessRequest, ReadinessResult, RouteScheme, Service, Task,
-    TaskState, defaults, route, slot,
+    BackendProtocol, ContainerSpec, HttpRoute, ListeningSockets, NetworkAttachment, ReadinessCheck,
+    ReadinessRequest, ReadinessResult, RouteScheme, Service, Task, TaskState, defaults, route,
 };
+
+pub use closed_port::{ClosedPort, PortSource};
+pub use port::{ContainerPort, ContainerPorts, describe_ports, format_ports, parse_ports};
 
 /// Container label that names the ports of which a task must listen on one. Its value is a list
 /// such as `9000,53/udp`, or `none`.
@@ -25,65 +28,9 @@ const MAX_LABEL_PORTS: usize = 16;
 /// Maximum length of the path in the label, in bytes.
 const MAX_PATH_LEN: usize = 1024;
 /// Maximum number of ports in a check. Every task has a copy, and a service can publish thousands.
-const MAX_CHECKED_PORTS: usize = 64;
+pub(crate) const MAX_CHECKED_PORTS: usize = 64;
 /// Maximum number of requests in a check.
 pub(crate) const MAX_REQUESTS: usize = 8;
-/// Maximum number of ports in a message.
-const MAX_DISPLAYED_PORTS: usize = 5;
-
-/// A port in a task's network namespace.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum ContainerPort {
-    Tcp(u32),
-    Udp(u32),
-    Sctp(u32),
-}
-
-/// A set of ports, with those of TCP first.
-pub type ContainerPorts = BTreeSet<ContainerPort>;
-
-impl ContainerPort {
-    /// Parses `80`, `80/tcp`, `53/udp` or `3868/sctp`.
-    pub fn parse(text: &str) -> Option<Self> {
-        let (number, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
-        let number = number.parse::<u16>().ok().filter(|number| *number != 0)?;
-        match protocol {
-            "tcp" => Some(Self::Tcp(number.into())),
-            "udp" => Some(Self::Udp(number.into())),
-            "sctp" => Some(Self::Sctp(number.into())),
-            _ => None,
-        }
-    }
-
-    /// Returns the port to which `port` forwards.
-    pub fn target_of(port: &PortConfig) -> Option<Self> {
-        match port.protocol() {
-            _ if port.target == 0 => None,
-            Protocol::Tcp => Some(Self::Tcp(port.target)),
-            Protocol::Udp => Some(Self::Udp(port.target)),
-            Protocol::Sctp => Some(Self::Sctp(port.target)),
-        }
-    }
-}
-
-impl fmt::Display for ContainerPort {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Tcp(number) => write!(f, "{number}"),
-            Self::Udp(number) => write!(f, "{number}/udp"),
-            Self::Sctp(number) => write!(f, "{number}/sctp"),
-        }
-    }
-}
-
-/// Formats ports for a message, as in `port 80` or `ports 80, 53/udp`.
-pub fn describe_ports(ports: &ContainerPorts) -> String {
-    let shown: Vec<String> =
-        ports.iter().take(MAX_DISPLAYED_PORTS).map(ToString::to_string).collect();
-    let noun = if ports.len() == 1 { "port" } else { "ports" };
-    let rest = if ports.len() > shown.len() { " and others" } else { "" };
-    format!("{noun} {}{rest}", shown.join(", "))
-}
 
 /// An invalid value of [`LABEL`] or [`PATH_LABEL`].
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -134,7 +81,7 @@ fn declared_ports(container: &ContainerSpec) -> Result<Option<ContainerPorts>, I
 impl ReadinessCheck {
     /// Returns the ports of which the task must listen on one. If there are none, any port counts.
     pub fn container_ports(&self) -> ContainerPorts {
-        self.ports.iter().filter_map(|text| ContainerPort::parse(text)).collect()
+        parse_ports(&self.ports)
     }
 
     /// Returns whether a task with the `open` ports counts as listening.
@@ -153,12 +100,15 @@ impl ReadinessCheck {
 
     /// Returns whether a task can fail the check.
     pub fn has_requirements(&self) -> bool {
-        self.must_listen || self.requests.iter().any(|request| request.required)
+        self.must_listen
+            || !self.required_ports.is_empty()
+            || self.requests.iter().any(|request| request.required)
     }
 
     /// Returns the same check, but one that every task passes.
     pub fn without_requirements(mut self) -> Self {
         self.must_listen = false;
+        self.required_ports.clear();
         for request in &mut self.requests {
             request.required = false;
         }
@@ -171,6 +121,11 @@ impl ReadinessCheck {
         self.ports == other.ports
             && self.requests.len() == other.requests.len()
             && pairs.all(|(a, b)| a.has_same_target(b) && a.https == b.https && a.named == b.named)
+    }
+
+    /// Returns a required port on which a task with `sockets` is known not to listen.
+    pub fn find_closed_port(&self, sockets: &ListeningSockets) -> Option<ContainerPort> {
+        parse_ports(&self.required_ports).into_iter().find(|port| sockets.rejects(*port))
     }
 
     /// Returns why a task with `result` and `sockets` is not ready, or `None` if it is ready.
@@ -186,6 +141,15 @@ impl ReadinessCheck {
             let expected = describe_ports(&self.container_ports());
             let actual = sockets.cloned().unwrap_or_default().describe();
             return Some(format!("it does not listen on {expected} (it listens on {actual})"));
+        }
+
+        if let Some(sockets) = sockets
+            && let Some(port) = self.find_closed_port(sockets)
+        {
+            let actual = sockets.describe();
+            return Some(format!(
+                "it does not listen on its published port {port} (it listens on {actual})"
+            ));
         }
 
         let mut responses = self.responses(result).into_iter();
@@ -224,11 +188,6 @@ impl ReadinessRequest {
 }
 
 impl Task {
-    /// Describes a task that has found no node.
-    pub fn describe_unplaced(&self) -> String {
-        format!("{} cannot be scheduled: {}", self.slot_name(), self.status_reason())
-    }
-
     /// Returns what the task's node has last reported about [`Task::readiness`].
     pub fn readiness_result(&self) -> ReadinessResult {
         self.observations().and_then(|observed| observed.readiness.clone()).unwrap_or_default()
@@ -282,48 +241,6 @@ impl Task {
     }
 }
 
-/// The source of a [`ClosedPort`] to which a route forwards.
-const ROUTE_SOURCE: &str = "route";
-
-/// A published or routed port on which a running task does not listen.
-#[derive(Debug)]
-pub struct ClosedPort<'a> {
-    pub task: &'a Task,
-    pub port: ContainerPort,
-    sockets: &'a ListeningSockets,
-    /// The setting that forwards to the port.
-    source: &'static str,
-}
-
-impl ClosedPort<'_> {
-    fn warning(&self) -> String {
-        format!("{self}; unless it is still starting, {}", self.remedy())
-    }
-
-    /// Returns an instruction that opens the port.
-    pub fn remedy(&self) -> String {
-        let Self { port, source, .. } = self;
-        if self.sockets.is_loopback_only(*port) {
-            format!("make the application listen on 0.0.0.0:{port} instead of localhost")
-        } else {
-            format!("correct the {source}, or make the application listen on 0.0.0.0:{port}")
-        }
-    }
-}
-
-impl fmt::Display for ClosedPort<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { port, source, .. } = self;
-        let name = self.task.slot_name();
-        let actual = self.sockets.describe();
-        let expected = match *source {
-            ROUTE_SOURCE => format!("port {port} for its {source}"),
-            _ => format!("its {source} {port}"),
-        };
-        write!(f, "{name} does not listen on {expected}: it listens on {actual}")
-    }
-}
-
 impl Service {
     /// Returns the time that a new task has to find a node, and then to become ready.
     pub fn ready_timeout(&self) -> Duration {
@@ -332,43 +249,24 @@ impl Service {
         timeout.unwrap_or(defaults::READY_TIMEOUT)
     }
 
-    /// Returns a task that waits for a node in a slot in which the current spec has never had one.
-    /// If it still waits after the ready timeout, the deployment has failed. If the spec has run in
-    /// the slot before, the cause is the cluster instead. `tasks` are those with the current spec.
-    pub fn first_pending_task<'a>(&self, tasks: &[&'a Task]) -> Option<&'a Task> {
-        let has_dependencies = self.spec.as_ref().is_some_and(|spec| !spec.depends_on.is_empty());
-        if has_dependencies && self.dependencies_met_version != Some(self.spec_version) {
-            return None;
-        }
-        // The tasks of a job may take turns.
-        if self.is_job() && tasks.iter().any(|task| task.running_since.is_some()) {
-            return None;
-        }
-
-        let is_pending = |task: &Task| task.should_run() && task.state() == TaskState::Pending;
-        if !tasks.iter().any(|task| is_pending(task)) {
-            return None;
-        }
-
-        let slots = slot::group(tasks.iter().copied());
-        let first = slots.values().filter(|tasks| tasks.len() == 1).map(|tasks| tasks[0]);
-        first.filter(|task| is_pending(task)).min_by_key(|task| task.created_index())
-    }
-
     /// Returns the check for a task that takes over from no other task.
     pub fn readiness_check(&self) -> ReadinessCheck {
-        // The label was validated when the spec was stored.
-        let container = self.container();
-        let declared = container.and_then(|container| declared_ports(container).ok().flatten());
-        let ports = declared.filter(|ports| !ports.is_empty());
+        let ports = self.ready_ports().filter(|ports| !ports.is_empty());
         let ports = ports.unwrap_or_else(|| self.public_ports());
 
         ReadinessCheck {
             revision: 0,
             ports: ports.iter().take(MAX_CHECKED_PORTS).map(ToString::to_string).collect(),
             must_listen: false,
+            required_ports: Vec::new(),
             requests: self.readiness_requests(),
         }
+    }
+
+    /// Returns the ports in [`LABEL`], which replace the published ones, or `None` without the label.
+    pub fn ready_ports(&self) -> Option<ContainerPorts> {
+        // The label was validated when the spec was stored.
+        declared_ports(self.container()?).ok().flatten()
     }
 
     /// Returns whether [`LABEL`] exempts the tasks from listening.
@@ -405,86 +303,20 @@ impl Service {
         self.container()?.labels.get(name).map(String::as_str)
     }
 
-    /// Returns the late task in the lowest slot, among those of `tasks` that have the current spec.
-    pub fn late_task<'a>(&self, tasks: impl IntoIterator<Item = &'a Task>) -> Option<&'a Task> {
-        let late = tasks.into_iter().filter(|task| task.is_late() && self.is_current_task(task));
-        late.min_by_key(|task| task.slot)
-    }
-
     /// Returns the container ports to which routes forward requests.
     pub fn routed_ports(&self) -> ContainerPorts {
         let routes = route::effective_routes(self).iter().filter(|route| is_forwarded(route));
         routes.map(|route| ContainerPort::Tcp(route.port)).collect()
     }
 
+    /// Returns the container ports to which published ports forward.
+    pub fn published_targets(&self) -> ContainerPorts {
+        self.ports().iter().filter_map(ContainerPort::target_of).collect()
+    }
+
     /// Returns the container ports that receive traffic from published ports or routes.
     pub fn public_ports(&self) -> ContainerPorts {
-        let mut ports = self.routed_ports();
-        ports.extend(self.ports().iter().filter_map(ContainerPort::target_of));
-        ports
-    }
-
-    /// Returns a warning about a closed port or a failed request in a deployment that has converged.
-    pub fn port_warning(&self, tasks: &[&Task]) -> Option<String> {
-        let of_route = self.route_warning(tasks);
-        of_route.or_else(|| Some(self.closed_port(tasks.iter().copied())?.warning()))
-    }
-
-    /// Like [`Self::port_warning`], but ignores the ports that are only published.
-    pub fn route_warning(&self, tasks: &[&Task]) -> Option<String> {
-        if let Some(closed) = self.closed_port(tasks.iter().copied())
-            && closed.source == ROUTE_SOURCE
-        {
-            return Some(closed.warning());
-        }
-
-        let task = self.newest_running_task(tasks.iter().copied())?;
-        let check = task.readiness.as_ref()?;
-        let result = task.readiness_result();
-        let mut responses = check.responses(&result).into_iter();
-        let (request, status) = responses.find(|(request, status)| !request.accepts(*status))?;
-        (result.listening && result.revision == check.revision).then(|| {
-            let name = self.name();
-            format!(
-                "service {name}: {}; see 'swarmctl service logs {name}'",
-                request.describe(status)
-            )
-        })
-    }
-
-    /// Returns a public port that one of `tasks` is known to reject, from the lowest such slot.
-    pub fn closed_port<'a>(
-        &self,
-        tasks: impl IntoIterator<Item = &'a Task>,
-    ) -> Option<ClosedPort<'a>> {
-        let ports = self.public_ports();
-        if ports.is_empty() {
-            return None;
-        }
-
-        // A closed port breaks a route, so an unused published port must not hide that.
-        let routed = self.routed_ports();
-        let mut found: Option<(&Task, ContainerPort, &ListeningSockets)> = None;
-        for task in tasks {
-            // The ports belong to the current spec, which an old task need not serve.
-            let is_serving = self.is_current_task(task)
-                && task.should_run()
-                && task.state() == TaskState::Running;
-            let is_lower = found.is_none_or(|(other, ..)| task.slot < other.slot);
-            if is_serving
-                && is_lower
-                && let Some(sockets) = task.listening()
-                && let Some(port) = routed.iter().chain(&ports).find(|port| sockets.rejects(**port))
-                // Without public ports, its node reports only a part of its sockets.
-                && !task.public_ports().is_empty()
-            {
-                found = Some((task, *port, sockets));
-            }
-        }
-
-        let (task, port, sockets) = found?;
-        let source = if routed.contains(&port) { ROUTE_SOURCE } else { "published port" };
-        Some(ClosedPort { task, port, sockets, source })
+        &self.routed_ports() | &self.published_targets()
     }
 }
 
@@ -572,32 +404,6 @@ mod tests {
         let problem = named.find_problem(&not_found, None);
         assert_eq!(problem.unwrap(), "GET www.shop.test/up returned status 404");
         assert!(check(Some("none")).requests.is_empty());
-    }
-
-    #[test]
-    fn unused_published_port_does_not_hide_a_closed_route_port() {
-        let ports = vec![PortConfig { target: 80, ..PortConfig::default() }];
-        let endpoint = Some(crate::EndpointSpec { ports, ..Default::default() });
-        let routes = vec![HttpRoute { port: 81, ..HttpRoute::default() }];
-        let spec = Some(ServiceSpec { endpoint, routes, ..ServiceSpec::default() });
-        let service = Service { spec, ..Service::default() };
-
-        let task_on = |address: &str| {
-            let sockets =
-                ListeningSockets { addresses: vec![address.into()], ..Default::default() };
-            let observations =
-                Some(crate::TaskObservations { listening: Some(sockets), ..Default::default() });
-            let state = TaskState::Running.into();
-            let status = Some(crate::TaskStatus { state, observations, ..Default::default() });
-            Task { desired_state: state, status, route_ports: vec![81], ..Task::default() }
-        };
-
-        let warning = service.route_warning(&[&task_on("0.0.0.0:9000")]).unwrap();
-        assert!(warning.contains("port 81 for its route"), "{warning}");
-
-        let serving = task_on("0.0.0.0:81");
-        assert_eq!(service.route_warning(&[&serving]), None);
-        assert!(service.port_warning(&[&serving]).unwrap().contains("published port 80"));
     }
 
     #[test]

@@ -3,25 +3,9 @@
 
 use crate::object::Stored;
 use crate::readiness::{ContainerPorts, describe_ports};
-use crate::{RequestCheck, RequestVerdict, Service, Task, TaskState};
+use crate::{Service, Task, TaskState};
 
 impl Service {
-    /// Returns how the tasks of the last update have responded to the requests of routes.
-    pub fn request_check(&self) -> RequestCheck {
-        self.update_status.as_ref().and_then(|status| status.requests).unwrap_or_default()
-    }
-
-    /// Describes the failure if the tasks of the last update keep failing their requests.
-    pub fn request_failure(&self) -> Option<String> {
-        let check = self.request_check();
-        (check.verdict() == RequestVerdict::Failed).then(|| {
-            format!(
-                "the new tasks have failed {} of {} requests with status 5xx or without a response",
-                check.errors, check.requests
-            )
-        })
-    }
-
     /// Returns the newest running task with the current spec. The proxies do not count by task, so
     /// its log stands for all when requests fail.
     pub fn newest_running_task<'a>(
@@ -77,7 +61,7 @@ impl Service {
         (result.revision == check.revision && !texts.is_empty()).then(|| texts.join("; "))
     }
 
-    fn is_serving(&self, task: &Task) -> bool {
+    pub(crate) fn is_serving(&self, task: &Task) -> bool {
         self.is_current_task(task) && task.should_run() && task.state() == TaskState::Running
     }
 }

@@ -69,7 +69,7 @@
 //! let request = CreateServiceRequest { spec: Some(spec), ..Default::default() };
 //! let service = call!(client, create_service, request)?.service.unwrap_or_default();
 //!
-//! let target = WaitTarget::converge(&service.id, service.spec_name());
+//! let target = WaitTarget::written(&service);
 //! let mut waiter = Waiter::start(client, vec![target], Deadline::Stall);
 //! while waiter.advance().await? {
 //!     let (done, desired) = waiter.rollouts()[0].progress.done_and_desired;

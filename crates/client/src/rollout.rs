@@ -1,9 +1,10 @@
-//! Waits for services to converge. The wait fails if an update is paused or rolled back, if tasks
-//! keep failing, or if a volume cannot be moved.
+//! Waits for the caller's change of services to converge. The wait fails for the reasons in
+//! [`swarm_api::deployment_failure`], or if a volume cannot be moved.
 
 mod deadline;
 mod progress;
 mod restarts;
+mod superseded;
 mod tracker;
 
 use std::collections::HashMap;
@@ -12,8 +13,8 @@ use std::time::Duration;
 use swarm_api::object::Stored;
 use swarm_api::rollout_status::State;
 use swarm_api::warning::{self, Warning};
-use swarm_api::{Filters, Node, Revision, Service, Task, Volume, port_owner};
-use swarm_rpc::{GetCanaryRequest, ListNodesRequest, ListServicesRequest};
+use swarm_api::{Filters, Node, Service, Task, Volume, port_owner};
+use swarm_rpc::{GetCanaryRequest, GetStackRequest, ListNodesRequest, ListServicesRequest};
 use swarm_spec::volume::claim::find_mount;
 use tokio::time::{Instant, timeout};
 use tonic::Code;
@@ -141,36 +142,41 @@ impl Waiter {
         &self.rollouts
     }
 
-    /// Returns a warning for each changed service that has converged, but does not listen on a port that it
-    /// publishes or routes to, or does not answer the request of its route. A warning about a port that
-    /// is only published is left out if the service's previous version had the same warning.
-    pub async fn closed_port_warnings(&self) -> Vec<String> {
-        let mut tasks_by_service: HashMap<&str, Vec<&Task>> = HashMap::new();
-        for task in self.cache.tasks.values() {
-            tasks_by_service.entry(&task.service_id).or_default().push(task);
-        }
+    /// Returns a warning for each service that has converged with other published ports than before,
+    /// and does not listen on one of them.
+    pub fn closed_port_warnings(&self) -> Vec<String> {
+        let tasks_by_service = current_tasks_by_service(&self.cache);
 
         let mut warnings = Vec::new();
-        for rollout in self.rollouts.iter().filter(|entry| entry.progress.status == Status::Done) {
-            let id = rollout.target.service_id.as_str();
-            if rollout.target.verify_stability
-                && let Some(service) = self.cache.services.get(id)
-                && let Some(tasks) = tasks_by_service.get(id)
-                && let Some(warning) = service.port_warning(tasks)
-                && (service.route_warning(tasks).is_some()
-                    || self.previous_warning(id).await.as_ref() != Some(&warning))
+        for Rollout { target, progress, .. } in &self.rollouts {
+            if progress.status == Status::Done
+                && target.verify_stability
+                && let Some(service) = self.cache.services.get(&target.service_id)
+                && has_new_ports(service)
+                && let Some(tasks) = tasks_by_service.get(target.service_id.as_str())
             {
-                warnings.push(warning);
+                warnings.extend(service.port_warning(tasks));
             }
         }
         warnings
     }
 
-    /// Returns the warning of the service's last successful revision, or `None` if the managers do
-    /// not respond. The cached services have no history.
-    async fn previous_warning(&self, service_id: &str) -> Option<String> {
-        let response = timeout(CONFIRM_TIMEOUT, self.client.get_service(service_id)).await;
-        last_successful_warning(response.ok()?.ok()?.history)
+    /// Describes how revision `number` of `stack` was replaced during the wait, if it was. The
+    /// services alone do not show that if the other revision has left them unchanged.
+    pub async fn find_superseding(
+        &self,
+        stack: &str,
+        number: u64,
+    ) -> Result<Option<String>, CallError> {
+        let has_failed = self.rollouts.iter().any(|entry| entry.progress.status != Status::Done);
+        let request = GetStackRequest { stack: stack.to_owned(), ..GetStackRequest::default() };
+
+        match call!(self.client, get_stack, request) {
+            Ok(response) => Ok(superseded::in_stack(&response.revisions, number, has_failed)),
+            // The stack may have been removed, which the errors of its services report.
+            Err(_) if has_failed => Ok(None),
+            Err(error) => Err(error),
+        }
     }
 
     /// Returns the managers' warning about each service that has converged, such as one that names
@@ -307,7 +313,12 @@ impl Waiter {
         ids.iter().all(|id| {
             let actual = current.statuses.get(id).and_then(|status| status.rollout.as_ref());
             let cached = self.cache.statuses.get(id).and_then(|status| status.rollout.as_ref());
-            actual == cached || actual.is_some_and(|rollout| rollout.state() == State::Converged)
+            let has_converged = actual.zip(cached).is_some_and(|(actual, cached)| {
+                actual.state() == State::Converged
+                    && actual.unanswered.is_none()
+                    && actual.revision == cached.revision
+            });
+            actual == cached || has_converged
         })
     }
 
@@ -387,7 +398,25 @@ impl Waiter {
             entry.progress = progress;
         }
 
+        self.fail_superseded();
         self.fail_dependents();
+    }
+
+    /// Marks converged rollouts as failed if their service has been changed or removed since.
+    fn fail_superseded(&mut self) {
+        let converged = self.rollouts.iter_mut().filter(|e| e.progress.status == Status::Done);
+        for entry in converged.filter(|entry| entry.target.is_deployment) {
+            let id = &entry.target.service_id;
+            let Some(service) = self.cache.services.get(id) else {
+                entry.progress.status = Status::Failed("service was removed".into());
+                continue;
+            };
+            if let Some(rollout) = self.cache.statuses.get(id).and_then(|s| s.rollout.as_ref())
+                && let Some(status) = entry.tracker.check_converged(service, rollout)
+            {
+                entry.progress.status = status;
+            }
+        }
     }
 
     /// Refreshes the comparison that is the most outdated. It is not in the store, so the watch
@@ -464,11 +493,10 @@ fn pending_dependencies(service: &Service) -> Vec<&String> {
         .collect()
 }
 
-/// Returns the warning, which may be empty, of the last revision in `history` that has worked. The
-/// reason of a failed revision is its error, and says nothing about what the user was warned of.
-fn last_successful_warning(history: Vec<Revision>) -> Option<String> {
-    let mut outcomes = history.into_iter().rev().filter_map(|revision| revision.outcome);
-    Some(outcomes.find(|outcome| outcome.result().has_worked())?.reason)
+/// Returns whether the service publishes other ports than the last spec that has worked.
+fn has_new_ports(service: &Service) -> bool {
+    let specs = service.spec.as_ref().zip(service.previous_spec.as_ref());
+    specs.is_none_or(|(spec, previous)| spec.ports() != previous.ports())
 }
 
 /// Returns whether reconnecting cannot resolve the error.
@@ -479,32 +507,5 @@ fn is_permanent(error: &CallError) -> bool {
             Code::PermissionDenied | Code::Unauthenticated | Code::InvalidArgument
         ),
         error => matches!(error, CallError::NotManager(_)),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use swarm_api::DeployResult::{Failed, RolledBack, Succeeded};
-    use swarm_api::{DeployOutcome, DeployResult};
-
-    use super::*;
-
-    fn warning_after(outcomes: &[(DeployResult, &str)]) -> Option<String> {
-        let history = outcomes.iter().map(|&(result, reason)| {
-            let outcome = DeployOutcome { reason: reason.into(), ..DeployOutcome::new(result) };
-            Revision { outcome: Some(outcome), ..Default::default() }
-        });
-        last_successful_warning(history.collect())
-    }
-
-    #[test]
-    fn warning_about_a_closed_port_is_remembered_across_failed_revisions() {
-        let warned = (Succeeded, "port 81 is closed");
-        let after_failures = warning_after(&[warned, (Failed, "exit 1"), (RolledBack, "exit 2")]);
-        assert_eq!(after_failures.as_deref(), Some("port 81 is closed"));
-
-        // The user is warned again if the port was open in between, or if no revision has worked.
-        assert_eq!(warning_after(&[warned, (Succeeded, "")]).as_deref(), Some(""));
-        assert_eq!(warning_after(&[(Failed, "port 81 is closed")]), None);
     }
 }

@@ -18,7 +18,8 @@ const SCTP_INODE_COLUMN: usize = 7;
 #[derive(Debug)]
 pub struct Listeners {
     tcp: Vec<SocketAddr>,
-    udp: Vec<SocketAddr>,
+    /// `None` on a kernel without `udp_diag`.
+    udp: Option<Vec<SocketAddr>>,
     sctp: Vec<SocketAddr>,
     /// The range from which the kernel selects a port if a program asks for any.
     ephemeral: RangeInclusive<u16>,
@@ -55,8 +56,7 @@ impl Listeners {
 
         Some(Self {
             tcp: addresses(sock_diag::listening_tcp().ok()?),
-            // A kernel without `udp_diag` reports no UDP port, so no update waits for one.
-            udp: addresses(sock_diag::bound_udp().unwrap_or_default()),
+            udp: sock_diag::bound_udp().ok().map(addresses),
             sctp: sctp.into_iter().map(|(address, _)| address).collect(),
             ephemeral: first.parse().ok()?..=last.parse().ok()?,
         })
@@ -64,12 +64,18 @@ impl Listeners {
 
     /// Returns whether the task has no such socket.
     pub fn is_empty(&self) -> bool {
-        self.tcp.is_empty() && self.udp.is_empty() && self.sctp.is_empty()
+        self.tcp.is_empty() && self.udp.as_ref().is_none_or(Vec::is_empty) && self.sctp.is_empty()
     }
 
     /// Returns all TCP and SCTP sockets, and the UDP sockets on the `known` ports.
     pub fn all(&self, known: &ContainerPorts) -> ListeningSockets {
-        self.select(|port, _| !matches!(port, ContainerPort::Udp(_)) || known.contains(&port))
+        let is_udp = |port: &ContainerPort| matches!(port, ContainerPort::Udp(_));
+        // A port that cannot be listed must not pass for a closed one.
+        let truncated = self.udp.is_none() && known.iter().any(is_udp);
+        ListeningSockets {
+            truncated,
+            ..self.select(|port, _| !is_udp(&port) || known.contains(&port))
+        }
     }
 
     /// Returns the sockets that the next version of the task can be expected to have too: those on
@@ -90,7 +96,7 @@ impl Listeners {
         };
         ListeningSockets {
             addresses: list(&self.tcp, ContainerPort::Tcp),
-            udp_addresses: list(&self.udp, ContainerPort::Udp),
+            udp_addresses: list(self.udp.as_deref().unwrap_or_default(), ContainerPort::Udp),
             sctp_addresses: list(&self.sctp, ContainerPort::Sctp),
             truncated: false,
         }
@@ -130,7 +136,7 @@ mod tests {
         };
         let listeners = Listeners {
             tcp: parse("[::]:50051 0.0.0.0:41873 127.0.0.1:9000 0.0.0.0:5432"),
-            udp: parse("0.0.0.0:53 0.0.0.0:8125 0.0.0.0:45678"),
+            udp: Some(parse("0.0.0.0:53 0.0.0.0:8125 0.0.0.0:45678")),
             sctp: Vec::new(),
             ephemeral: 32768..=60999,
         };
@@ -139,6 +145,7 @@ mod tests {
         let fixed = listeners.fixed(&known);
         assert_eq!(fixed.describe(), "0.0.0.0:5432, [::]:50051, 0.0.0.0:53/udp, 0.0.0.0:8125/udp");
         assert_eq!(listeners.all(&known).addresses.len(), 4);
+        assert!(!Listeners { udp: None, ..listeners }.all(&known).rejects(ContainerPort::Udp(53)));
     }
 
     #[test]

@@ -25,7 +25,7 @@ pub struct Version<'a> {
 
 /// Returns the number of the version that the service has now.
 pub fn current_version(service: &Service) -> u64 {
-    service.history.last().map_or(1, |revision| revision.number + 1)
+    service.revision_number()
 }
 
 /// Returns all retained versions, newest first.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use swarm_api::{CanaryStatus, TaskState, VolumeOperation};
+use swarm_api::{CanaryStatus, Service, TaskState, VolumeOperation};
 
 /// A service to wait for.
 #[derive(Clone, Debug, PartialEq)]
@@ -17,10 +17,16 @@ pub struct WaitTarget {
     pub(super) rolling_back: bool,
     /// Whether the tasks must remain running for the monitor period.
     pub(super) verify_stability: bool,
+    /// Whether the wait judges a deployment, whose tasks must answer and must not be superseded.
+    pub(super) is_deployment: bool,
+    /// The service's revision that the caller has written. The default is the first one observed.
+    pub(super) revision: Option<u64>,
+    /// Whether the latest run of a scheduled job is part of the change.
+    pub(super) awaits_scheduled_run: bool,
 }
 
 impl WaitTarget {
-    /// Creates a target that must converge and remain stable.
+    /// Creates a target that must converge, answer and remain stable.
     pub fn converge(service_id: &str, name: &str) -> Self {
         WaitTarget {
             service_id: service_id.to_owned(),
@@ -28,18 +34,36 @@ impl WaitTarget {
             deployed_stack: None,
             rolling_back: false,
             verify_stability: true,
+            is_deployment: true,
+            revision: None,
+            awaits_scheduled_run: false,
         }
     }
 
-    /// Creates a target for an unchanged service, which only needs its tasks to be running.
-    /// Stability is not verified.
+    /// Like [`Self::converge`], for the service in the response to the caller's change. For a
+    /// scheduled job, that change must have started a run.
+    pub fn written(service: &Service) -> Self {
+        WaitTarget {
+            revision: Some(service.revision_number()),
+            awaits_scheduled_run: true,
+            ..Self::converge(&service.id, service.spec_name())
+        }
+    }
+
+    /// Creates a target for a service that a deployment leaves unchanged. Stability is not verified.
     pub fn already_running(service_id: &str, name: &str) -> Self {
         WaitTarget { verify_stability: false, ..Self::converge(service_id, name) }
     }
 
-    /// Creates a target for a user-requested rollback.
-    pub fn roll_back(service_id: &str, name: &str) -> Self {
-        WaitTarget { rolling_back: true, ..Self::converge(service_id, name) }
+    /// Creates a target whose tasks only need to run again, as after the move of a volume.
+    pub fn restarted(service_id: &str, name: &str) -> Self {
+        WaitTarget { is_deployment: false, ..Self::already_running(service_id, name) }
+    }
+
+    /// Makes this the target of a user-requested rollback.
+    #[must_use]
+    pub fn rolling_back(self) -> Self {
+        WaitTarget { rolling_back: true, ..self }
     }
 }
 
@@ -94,6 +118,8 @@ pub struct Progress {
     pub rolling_back: bool,
     /// Whether the service is a job, which requires its tasks to complete.
     pub is_job: bool,
+    /// Whether the job only waits for its schedule, so that the wait says nothing about a run.
+    pub is_scheduled: bool,
     /// Status of each slot.
     pub slots: Vec<Slot>,
     /// Operations in progress that delay the service's tasks, with the names of their volumes.

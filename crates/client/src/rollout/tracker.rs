@@ -1,8 +1,8 @@
 //! Follows the rollout status of one service over time. Performs no I/O.
 //!
 //! The manager reports whether a rollout has converged or failed. The tracker adds the conditions
-//! that depend on the start of the wait: tasks must remain running for the monitor period, and must
-//! not fail repeatedly.
+//! that depend on the start of the wait: tasks must answer within the ready timeout, must remain
+//! running for the monitor period, and must not fail repeatedly.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,10 +12,11 @@ use swarm_api::rollout_status::State;
 use swarm_api::slot::{self, Slots};
 use swarm_api::{
     RestartCondition, RolloutStatus, Service, Task, TaskState, UpdateState, Volume,
-    VolumeOperation, VolumePhase, defaults,
+    VolumeOperation, VolumePhase, defaults, duration,
 };
 
 use super::progress::{Progress, Slot, Status, WaitTarget};
+use super::superseded::OwnChange;
 use crate::volume::FailedMoves;
 
 /// Number of failures in one slot after which the wait fails.
@@ -38,6 +39,12 @@ pub struct Observation<'a> {
 pub struct Tracker {
     rollback_requested: bool,
     verify_stability: bool,
+    awaits_scheduled_run: bool,
+    /// `None` unless the wait judges a deployment.
+    own_change: Option<OwnChange>,
+    /// The last reported reason why a running task does not answer, and the elapsed time of the wait
+    /// since which one has not.
+    unanswered: Option<(String, Duration)>,
     /// IDs of the tasks that existed at the start of the wait. Their failures alone do not fail the
     /// wait, because the cause may have been fixed since.
     initial_task_ids: Option<BTreeSet<String>>,
@@ -63,6 +70,8 @@ impl Tracker {
             rollback_requested: target.rolling_back,
             rolling_back: target.rolling_back,
             verify_stability: target.verify_stability,
+            awaits_scheduled_run: target.awaits_scheduled_run,
+            own_change: target.is_deployment.then(|| OwnChange::new(target)),
             ..Self::default()
         }
     }
@@ -70,6 +79,19 @@ impl Tracker {
     /// Updates the state with an observation and returns the current progress.
     pub fn advance(&mut self, observation: &Observation<'_>) -> Progress {
         let Observation { service, rollout, tasks, volumes, .. } = *observation;
+        let follows_rollback = !self.rollback_requested;
+        if let Some(own) = &mut self.own_change
+            && let Some(status) = own.check(service, rollout, follows_rollback)
+        {
+            return Progress { status, ..Progress::default() };
+        }
+
+        // The run of last night says nothing about this change.
+        if service.schedule().is_some() && !self.awaits_scheduled_run {
+            let status = Status::Done;
+            return Progress { is_job: true, is_scheduled: true, status, ..Progress::default() };
+        }
+
         if self.initial_task_ids.is_none() {
             // A service that a deployment leaves unchanged may still show an earlier rollback. It
             // has the requested spec, so that rollback is not a failure.
@@ -96,18 +118,58 @@ impl Tracker {
             .or_else(|| self.check_crash_loops(service, &slots))
             .or_else(|| self.check_placement(observation))
             .unwrap_or_else(|| self.check_stability(observation, &mut messages));
+        let status = match status {
+            Status::Failed(_) => status,
+            _ => self.check_answers(observation, &mut messages).unwrap_or(status),
+        };
 
         Progress {
             done_and_desired: (rollout.done, rollout.total),
             updating: service.is_updating(),
             rolling_back: self.rolling_back && !service.is_job(),
             is_job: service.is_job(),
+            is_scheduled: false,
             slots: slots.iter().filter_map(|(key, tasks)| slot_status(*key, tasks)).collect(),
             volume_operations: volumes.iter().copied().filter_map(delaying_operation).collect(),
             canary: None,
             messages,
             status,
         }
+    }
+
+    /// Returns a failure if a service that has converged was changed again while the wait for other
+    /// services continues.
+    pub fn check_converged(
+        &mut self,
+        service: &Service,
+        rollout: &RolloutStatus,
+    ) -> Option<Status> {
+        let follows_rollback = false;
+        self.own_change.as_mut()?.check(service, rollout, follows_rollback).filter(Status::is_final)
+    }
+
+    /// Delays the success while a running task does not answer, and fails at the ready timeout.
+    fn check_answers(
+        &mut self,
+        observation: &Observation<'_>,
+        messages: &mut Vec<String>,
+    ) -> Option<Status> {
+        let Observation { service, rollout, elapsed, .. } = *observation;
+        let previous = self.unanswered.take();
+        let reason = rollout.unanswered.as_ref().filter(|_| self.own_change.is_some())?;
+
+        if previous.as_ref().is_none_or(|(reported, _)| reported != reason) {
+            messages.push(format!("waiting for an answer: {reason}"));
+        }
+        let since = previous.map_or(elapsed, |(_, since)| since);
+        self.unanswered = Some((reason.clone(), since));
+
+        let timeout = service.ready_timeout();
+        if elapsed.saturating_sub(since) < timeout {
+            return Some(Status::InProgress);
+        }
+        let timeout = duration::format(timeout);
+        Some(Status::Failed(format!("{reason} (after {timeout}; the task keeps running)")))
     }
 
     /// Returns the final status if the manager reports that the rollout has finished.

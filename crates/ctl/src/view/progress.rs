@@ -4,9 +4,10 @@ mod screen;
 
 use std::time::Duration;
 
-use anyhow::{Error, Result, anyhow};
+use anyhow::{Error, Result, anyhow, bail};
 use clap::Args;
 use swarm_api::Problem;
+use swarm_client::CallError;
 use swarm_client::rollout::{Deadline, Progress, Rollout, Status, WaitError, WaitTarget, Waiter};
 use swarm_rpc::ListProblemsRequest;
 use tokio::time::timeout;
@@ -27,7 +28,7 @@ const DETAILS_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct TimeoutFlag {
     /// Maximum time to wait for the tasks to start (0s to wait indefinitely). By default, the wait
     /// times out after 5m without progress. It always fails once the same task has failed three
-    /// times, or has found no node within the ready timeout
+    /// times, or has found no node or has not answered within the ready timeout
     #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
     timeout: Option<Duration>,
 }
@@ -77,11 +78,31 @@ impl TimeoutFlag {
 /// Waits for all `targets` to converge and returns the errors of any that fail. Ctrl-C interrupts
 /// the wait but does not cancel the operation.
 pub async fn wait(client: &Client, targets: Vec<WaitTarget>, options: WaitOptions) -> Result<()> {
+    wait_or_interrupt(client, None, targets, options).await
+}
+
+/// Like [`wait`], for revision `number` of `stack`. Also fails if another revision supersedes it.
+pub async fn wait_for_stack(
+    client: &Client,
+    stack: &str,
+    number: u64,
+    targets: Vec<WaitTarget>,
+    options: WaitOptions,
+) -> Result<()> {
+    wait_or_interrupt(client, Some((stack, number)), targets, options).await
+}
+
+async fn wait_or_interrupt(
+    client: &Client,
+    stack_revision: Option<(&str, u64)>,
+    targets: Vec<WaitTarget>,
+    options: WaitOptions,
+) -> Result<()> {
     let first_service_id =
         targets.first().map(|target| target.service_id.clone()).unwrap_or_default();
 
     tokio::select! {
-            result = track_until_final(client, targets, options) => result,
+            result = track_until_final(client, stack_revision, targets, options) => result,
             _ = tokio::signal::ctrl_c() => {
                 output::diagnostic(format_args!(
                     "Operation continuing in background.\nUse `swarmctl service ps \
@@ -95,6 +116,7 @@ pub async fn wait(client: &Client, targets: Vec<WaitTarget>, options: WaitOption
 
 async fn track_until_final(
     client: &Client,
+    stack_revision: Option<(&str, u64)>,
     targets: Vec<WaitTarget>,
     options: WaitOptions,
 ) -> Result<()> {
@@ -107,8 +129,15 @@ async fn track_until_final(
         match waiter.advance().await {
             Ok(true) => {}
             Ok(false) => {
+                if let Some((stack, number)) = stack_revision {
+                    let found = waiter.find_superseding(stack, number).await;
+                    if let Some(reason) = found.map_err(|error| tracking_error(client, error))? {
+                        bail!("stack {stack}: {reason}; see 'swarmctl stack history {stack}'");
+                    }
+                }
+
                 let mut warnings = waiter.port_warnings().await;
-                warnings.extend(waiter.closed_port_warnings().await);
+                warnings.extend(waiter.closed_port_warnings());
                 warnings.extend(waiter.convergence_warnings());
                 output::warnings(&warnings);
                 if !options.quiet {
@@ -118,11 +147,7 @@ async fn track_until_final(
                 }
                 return report_results(client, waiter.rollouts(), options).await;
             }
-            Err(WaitError::Call(error)) => {
-                let context =
-                    "failed to track progress (the operation continues in the background)";
-                return Err(client.convert_error(error).context(context));
-            }
+            Err(WaitError::Call(error)) => return Err(tracking_error(client, error)),
             Err(error) => return Err(timeout_error(client, waiter.rollouts(), &error).await),
         }
 
@@ -133,6 +158,11 @@ async fn track_until_final(
             .collect();
         screen.render(&views)?;
     }
+}
+
+fn tracking_error(client: &Client, error: CallError) -> Error {
+    let context = "failed to track progress (the operation continues in the background)";
+    client.convert_error(error).context(context)
 }
 
 async fn timeout_error(client: &Client, tracked: &[Rollout], summary: &WaitError) -> Error {
@@ -177,6 +207,7 @@ async fn report_results(client: &Client, tracked: &[Rollout], options: WaitOptio
         && !options.quiet
     {
         output::line(match options.confirmation {
+            _ if progress.is_scheduled => "job scheduled".to_owned(),
             _ if progress.is_job => "job complete".to_owned(),
             Confirmation::Docker => format!("verify: Service {} converged", target.service_id),
             Confirmation::Named => format!("{}: converged", target.name),

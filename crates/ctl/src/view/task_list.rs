@@ -117,12 +117,17 @@ pub async fn print_tasks(
 }
 
 /// Returns the complete error of the task of each service that has failed last, if the table cuts
-/// it. The column has Docker's width, which is too narrow for most causes.
+/// it and no later revision has tasks. The column has Docker's width, which is too narrow for most
+/// causes.
 fn truncated_errors(tasks: &[Task]) -> Vec<String> {
     let mut failed: Vec<&Task> = tasks.iter().filter(|task| task.has_failed()).collect();
     failed.sort_by(|a, b| a.service_id.cmp(&b.service_id).then_with(|| newest_first(a, b)));
     failed.dedup_by(|a, b| a.service_id == b.service_id);
 
+    failed.retain(|task| {
+        let mut others = tasks.iter().filter(|other| other.service_id == task.service_id);
+        others.all(|other| other.spec_version <= task.spec_version)
+    });
     failed.retain(|task| task.status_reason().chars().count() > ERROR_WIDTH);
     failed.into_iter().map(Task::describe_failure).collect()
 }

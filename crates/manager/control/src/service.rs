@@ -119,13 +119,17 @@ pub async fn batch_update(
     };
 
     let view = context.store.view();
-    let mut services = Vec::new();
-    for reference in &references {
-        services.push(view.resolve::<Service>(reference)?.clone());
-    }
-
     let (before, after) =
         written.as_ref().map_or((&view, &view), |(_, before, after)| (before, after));
+    let mut services = Vec::new();
+    for reference in &references {
+        // The caller waits for the revision in the response, so that must not be a later one.
+        let written = after.resolve::<Service>(reference)?;
+        let stored = view.get::<Service>(written.id());
+        let own = stored.filter(|stored| stored.revision_number() == written.revision_number());
+        services.push(own.unwrap_or(written).clone());
+    }
+
     let warnings = warning::lines(&warnings::for_change(context, before, after, &services));
     let services = services.into_iter().map(redact::service).collect();
     Ok(BatchUpdateServicesResponse { services, warnings })

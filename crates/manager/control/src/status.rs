@@ -19,6 +19,7 @@ use swarm_api::{Node, Service, ServiceCounts, ServiceStatus, Task, TaskError, Ta
 use swarm_raft_store::{Action, Change, View};
 
 pub(crate) use self::cache::StatusCache;
+pub(crate) use self::rollout::find_unanswered;
 use crate::service::problems::awaited_services;
 
 /// Maximum number of distinct task errors in a status.

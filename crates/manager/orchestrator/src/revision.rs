@@ -74,7 +74,7 @@ pub fn record_outcome(service: &mut Service, before: &Service, outcome: DeployOu
 
 /// Returns the revision number of the current spec.
 pub fn current_number(service: &Service) -> u64 {
-    service.history.last().map_or(1, |revision| revision.number + 1)
+    service.revision_number()
 }
 
 /// Returns the spec of revision `number` with the current replica count. The error lists the

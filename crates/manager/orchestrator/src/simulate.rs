@@ -202,7 +202,7 @@ fn next_status(view: &View, task: &Task) -> Option<TaskStatusUpdate> {
             revision: check.revision,
             listening: true,
             http_statuses: vec![200; check.requests.len()],
-            late: false,
+            ..ReadinessResult::default()
         };
         status.observations.get_or_insert_default().readiness = Some(passed);
     }

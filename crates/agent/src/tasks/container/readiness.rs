@@ -3,20 +3,22 @@
 //! The node only reports the result. It never stops a task that is late, because the task may be
 //! migrating its data. The managers apply the failure action of the update.
 
+mod request;
+
 use std::future::pending;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::join_all;
-use swarm_api::readiness::ContainerPort;
+use swarm_api::readiness::{ContainerPort, format_ports, parse_ports};
 use swarm_api::time::to_std_or;
 use swarm_api::{ReadinessCheck, ReadinessRequest, ReadinessResult, defaults, duration};
 use swarm_engine::HealthState;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpSocket, TcpStream};
+use tokio::net::TcpSocket;
 use tokio::time::{Instant, sleep, timeout};
 
+use self::request::{RESPONSE_TIMEOUT, fetch_status};
 use super::ContainerController;
 use crate::tasks::controller::{TaskController, desired_networks};
 
@@ -36,13 +38,6 @@ const MAX_POLL_INTERVAL: Duration = Duration::from_millis(500);
 const POLL_DIVISOR: u32 = 16;
 /// Interval between attempts after an error response, and for a task that is late.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-
-/// Time that a task has to send the status of its response.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Time for which the rest of a response is read, so that the server logs no broken connection.
-const BODY_TIMEOUT: Duration = Duration::from_millis(100);
-const MAX_BODY_BYTES: u64 = 1 << 20;
-const USER_AGENT: &str = "swarmd-readiness";
 
 impl ContainerController {
     /// Returns the check as last assigned. A change of ports or routes replaces it.
@@ -68,7 +63,8 @@ impl ContainerController {
         loop {
             self.join_added_networks().await;
 
-            // A health check replaces the ports, and a task that has been ready needs no new proof.
+            // A health check replaces the ports, except the published ones that must keep working.
+            // A task that has been ready needs no new proof.
             let is_restarted = self.is_restarted.load(Ordering::SeqCst);
             let mut check = self.readiness_check();
             check.must_listen &= !is_healthy;
@@ -147,12 +143,13 @@ impl ContainerController {
         }
 
         self.observe_sockets(&check).await;
-        result.listening = check.is_listening(&self.observed_open_ports());
+        let open = self.observed_open_ports();
+        result.listening = check.is_listening(&open);
+        let candidates = if self.is_starting_up() { &check.ports } else { &result.steady_ports };
+        result.steady_ports = format_ports(&(&parse_ports(candidates) & &open));
 
-        // In a first deployment, the application may answer only once its database is up.
-        if result.late || self.is_starting_up() {
-            result.http_statuses = self.request_routes(&check, &result).await;
-        }
+        // The application may answer only once its database is up, which can take a repair.
+        result.http_statuses = self.request_routes(&check, &result).await;
         result.late &= self.find_problem(&check, &result).is_some();
         self.record_readiness(result);
     }
@@ -172,9 +169,15 @@ impl ContainerController {
 
     async fn run_check(&self, check: &ReadinessCheck) -> ReadinessResult {
         self.observe_sockets(check).await;
-        let listening = check.is_listening(&self.observed_open_ports());
+        let open = self.observed_open_ports();
         let http_statuses = self.request_routes(check, &ReadinessResult::default()).await;
-        ReadinessResult { revision: check.revision, listening, http_statuses, late: false }
+        ReadinessResult {
+            revision: check.revision,
+            listening: check.is_listening(&open),
+            http_statuses,
+            late: false,
+            steady_ports: format_ports(&(&check.container_ports() & &open)),
+        }
     }
 
     fn find_problem(&self, check: &ReadinessCheck, result: &ReadinessResult) -> Option<String> {
@@ -228,67 +231,5 @@ impl ContainerController {
         let networks = self.networks();
         let attachment = networks.iter().find(|network| network.network_id() == ingress_id)?;
         attachment.address.parse().ok()
-    }
-}
-
-/// Sends `request` and returns the status of the response, or `None` if no HTTP response arrives.
-async fn fetch_status(mut stream: TcpStream, request: &ReadinessRequest) -> Option<u32> {
-    // Without X-Forwarded-Proto, many applications redirect to HTTPS before they do any work.
-    let ReadinessRequest { host, path, .. } = request;
-    let scheme = if request.https { "https" } else { "http" };
-    let head = format!(
-        "GET {path} HTTP/1.1\r\nHost: {host}\r\nUser-Agent: {USER_AGENT}\r\nAccept: */*\r\n\
-         X-Forwarded-Proto: {scheme}\r\nConnection: close\r\n\r\n"
-    );
-    timeout(RESPONSE_TIMEOUT, stream.write_all(head.as_bytes())).await.ok()?.ok()?;
-
-    let mut status_line = [0_u8; "HTTP/1.1 200".len()];
-    timeout(RESPONSE_TIMEOUT, stream.read_exact(&mut status_line)).await.ok()?.ok()?;
-
-    let mut rest = stream.take(MAX_BODY_BYTES);
-    let mut discarded = tokio::io::sink();
-    let _ = timeout(BODY_TIMEOUT, tokio::io::copy(&mut rest, &mut discarded)).await;
-
-    let (version, status) = std::str::from_utf8(&status_line).ok()?.split_once(' ')?;
-    if version.starts_with("HTTP/1.") { status.parse().ok() } else { None }
-}
-
-#[cfg(test)]
-mod tests {
-    use tokio::io::{AsyncBufReadExt, BufReader};
-    use tokio::net::TcpListener;
-
-    use super::*;
-
-    #[tokio::test]
-    async fn request_names_the_host_and_returns_the_status() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let request = ReadinessRequest {
-            host: "shop.test".into(),
-            path: "/up".into(),
-            ..ReadinessRequest::default()
-        };
-
-        for (response, expected) in [
-            ("HTTP/1.0 503 Busy\r\n\r\n", Some(503)),
-            ("220 mail.test ESMTP\r\n", None),
-            ("", None),
-        ] {
-            let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-            let server = async {
-                let mut connection = BufReader::new(listener.accept().await.unwrap().0);
-                let mut head = String::new();
-                while !head.ends_with("\r\n\r\n") {
-                    assert_ne!(connection.read_line(&mut head).await.unwrap(), 0);
-                }
-                connection.write_all(response.as_bytes()).await.unwrap();
-                head
-            };
-
-            let (status, head) = tokio::join!(fetch_status(stream, &request), server);
-            assert_eq!(status, expected, "{response}");
-            let start = "GET /up HTTP/1.1\r\nHost: shop.test\r\nUser-Agent: swarmd-readiness\r\n";
-            assert!(head.starts_with(start), "{head}");
-        }
     }
 }

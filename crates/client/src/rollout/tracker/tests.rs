@@ -15,6 +15,8 @@ struct Fixture {
     volume: Volume,
     /// Time of the next observation, in seconds since the start of the wait.
     now: u64,
+    /// The fields of the manager's status that [`Self::observe`] does not set.
+    rollout: RolloutStatus,
 }
 
 impl Fixture {
@@ -25,6 +27,7 @@ impl Fixture {
             service,
             volume: Volume::default(),
             now: 0,
+            rollout: RolloutStatus::default(),
         }
     }
 
@@ -51,7 +54,13 @@ impl Fixture {
     fn observe(&mut self, state: State, done: u64, tasks: &[Task]) -> Progress {
         let reason =
             if matches!(state, State::Progressing | State::Converged) { "" } else { "why" };
-        let rollout = &RolloutStatus { state: state.into(), done, total: 1, reason: reason.into() };
+        let rollout = &RolloutStatus {
+            state: state.into(),
+            done,
+            total: 1,
+            reason: reason.into(),
+            ..self.rollout.clone()
+        };
         let (tasks, elapsed) = (&tasks.iter().collect::<Vec<_>>(), Duration::from_secs(self.now));
         let (service, volumes) = (&self.service, &[&self.volume]);
         self.tracker.advance(&Observation { service, rollout, tasks, volumes, elapsed })
@@ -64,6 +73,10 @@ impl Fixture {
     fn progressing(&mut self, tasks: &[Task]) -> Progress {
         self.observe(State::Progressing, 0, tasks)
     }
+}
+
+fn roll_back(id: &str, name: &str) -> WaitTarget {
+    WaitTarget::converge(id, name).rolling_back()
 }
 
 fn task(slot: u64, created_index: u64, state: TaskState, desired: TaskState) -> Task {
@@ -152,7 +165,7 @@ fn unsuccessful_rollout_fails_with_reason_and_task_failures() {
 
 #[test]
 fn requested_rollback_succeeds_when_all_tasks_run() {
-    let mut wait = Fixture::new(WaitTarget::roll_back);
+    let mut wait = Fixture::new(roll_back);
     assert_eq!(wait.observe(State::RolledBack, 0, &[]).status, Status::InProgress);
     let progress = wait.observe(State::RolledBack, 1, &[running(1)]);
     assert_eq!((progress.rolling_back, progress.status), (true, Status::Done));
@@ -194,7 +207,7 @@ fn update_succeeds_only_when_manager_completes_it() {
 
 #[test]
 fn requested_rollback_succeeds_only_when_manager_completes_it() {
-    let mut wait = Fixture::new(WaitTarget::roll_back).with_update(UpdateState::RollbackStarted);
+    let mut wait = Fixture::new(roll_back).with_update(UpdateState::RollbackStarted);
     for now in [0, 3600] {
         let status = wait.at(now).observe(State::RollingBack, 1, &[running(1)]).status;
         assert!(!status.is_final(), "{status:?}");
@@ -267,4 +280,55 @@ fn task_without_a_node_fails_the_wait_at_the_ready_timeout() {
     assert_eq!(rollout.at(1).progressing(&pending).status, Status::InProgress);
     assert_eq!(rollout.at(120).progressing(&pending).status, Status::InProgress);
     assert!(matches!(rollout.at(121).progressing(&pending).status, Status::Failed(_)));
+}
+
+#[test]
+fn running_task_must_answer_within_the_ready_timeout() {
+    for target in [WaitTarget::converge, WaitTarget::already_running] {
+        for (answers, seconds) in [(true, 60), (false, 121)] {
+            let mut wait = Fixture::new(target);
+            wait.rollout.unanswered = Some("status 500".into());
+            assert_eq!(wait.at(1).converged(), Status::InProgress);
+            assert_eq!(wait.at(59).converged(), Status::InProgress);
+
+            wait.rollout.unanswered.take_if(|_| answers);
+            let status = wait.at(seconds).converged();
+            assert!(status.is_final() && (status == Status::Done) == answers, "{status:?}");
+        }
+    }
+
+    let mut moved = Fixture::new(WaitTarget::restarted);
+    moved.rollout.unanswered = Some("status 500".into());
+    assert_eq!(moved.converged(), Status::Done);
+}
+
+#[test]
+fn only_the_callers_revision_can_succeed() {
+    let own =
+        |id: &str, name: &str| WaitTarget { revision: Some(2), ..WaitTarget::converge(id, name) };
+    let superseded = Status::Failed("revision 2 was superseded by revision 3 (ann)".into());
+
+    for (revision, expected) in [(1, Status::InProgress), (2, Status::Done), (3, superseded)] {
+        let mut wait = Fixture::new(own).with_update(UpdateState::UpdateCompleted);
+        wait.service.author = "ann".into();
+        wait.rollout.revision = revision;
+        assert_eq!(wait.converged(), expected);
+    }
+
+    let mut wait = Fixture::new(own).with_update(UpdateState::RollbackCompleted);
+    wait.rollout.revision = 3;
+    assert_eq!(wait.observe(State::RolledBack, 1, &[]).status, Status::Failed("why".into()));
+
+    let mut wait = Fixture::converging();
+    wait.progressing(&[]);
+    wait.spec().mode = Some(service_spec::Mode::Replicated(Default::default()));
+    assert!(matches!(wait.at(60).converged(), Status::Failed(_)));
+}
+
+#[test]
+fn deployment_does_not_report_an_earlier_scheduled_run() {
+    let mut wait = Fixture::converging();
+    wait.spec().schedule = Some(Default::default());
+    let progress = wait.observe(State::Failed, 0, &[failed(1)]);
+    assert_eq!((progress.is_scheduled, progress.status), (true, Status::Done));
 }

@@ -258,7 +258,7 @@ impl CreateFlags {
             return Ok(());
         }
         let options = self.shared.wait_options();
-        progress::wait(client, vec![WaitTarget::converge(&service.id, &name)], options).await
+        progress::wait(client, vec![WaitTarget::written(&service)], options).await
     }
 }
 

@@ -38,7 +38,7 @@ impl PromoteFlags {
         if self.detach.unwrap_or(false) {
             return Ok(());
         }
-        let target = WaitTarget::converge(&service.id, service.spec_name());
+        let target = WaitTarget::written(&service);
         progress::wait(client, vec![target], self.timeout.to_wait_options(self.quiet)).await
     }
 }

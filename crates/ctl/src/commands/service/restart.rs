@@ -37,7 +37,7 @@ impl RestartFlags {
                     print_warnings(&warnings);
                     output::line(reference)?;
                     if !is_cron_job(&service) {
-                        targets.push(WaitTarget::converge(&service.id, service.spec_name()));
+                        targets.push(WaitTarget::written(&service));
                     }
                 }
                 Err(error) => errors.push(client.convert_error(error)),

@@ -71,6 +71,6 @@ pub async fn roll_back(
     if detached || is_cron_job(&service) {
         return Ok(());
     }
-    let target = WaitTarget::roll_back(&service.id, service.spec_name());
+    let target = WaitTarget::written(&service).rolling_back();
     progress::wait(client, vec![target], options).await
 }

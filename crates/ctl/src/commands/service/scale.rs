@@ -63,7 +63,7 @@ impl ScaleFlags {
                     print_warnings(&warnings);
                     output::line(format_args!("{reference} scaled to {replicas}"))?;
                     if !is_cron_job(&service) {
-                        targets.push(WaitTarget::converge(&service.id, service.spec_name()));
+                        targets.push(WaitTarget::written(&service));
                     }
                 }
                 Err(error) => errors.push(client.convert_error(error).context(reference.clone())),

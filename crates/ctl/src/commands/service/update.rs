@@ -362,7 +362,7 @@ impl UpdateFlags {
         if self.shared.is_detached() || (is_cron_job(&service) && !self.force) {
             return Ok(());
         }
-        let target = WaitTarget::converge(&service.id, service.spec_name());
+        let target = WaitTarget::written(&service);
         progress::wait(client, vec![target], self.shared.wait_options()).await
     }
 

@@ -8,8 +8,7 @@ use anyhow::{Context, Result, bail};
 use clap::Args;
 use swarm_api::object::Stored;
 use swarm_api::{
-    Backup, BackupConsistency, Service, UpdateState, VolumeOperation, VolumeOperationKind,
-    VolumePhase,
+    Backup, BackupConsistency, Service, VolumeOperation, VolumeOperationKind, VolumePhase,
 };
 use swarm_client::rollout::WaitTarget;
 use swarm_client::volume::describe_result;
@@ -181,11 +180,7 @@ fn wait_target(service: &Service) -> Option<WaitTarget> {
         return None;
     }
 
-    if service.update_state() == UpdateState::RollbackCompleted {
-        Some(WaitTarget::roll_back(&service.id, service.name()))
-    } else {
-        Some(WaitTarget::already_running(&service.id, service.name()))
-    }
+    Some(WaitTarget::restarted(&service.id, service.name()))
 }
 
 #[cfg(test)]

@@ -121,6 +121,7 @@ impl Screen {
 fn detail_lines(progress: &Progress, is_terminal: bool) -> Vec<(String, String)> {
     let (done, desired) = progress.done_and_desired;
     let overall = match progress {
+        Progress { is_scheduled: true, .. } => "job progress: waiting for its schedule".to_owned(),
         Progress { is_job: true, .. } => format!("job progress: {done} out of {desired} complete"),
         Progress { rolling_back: true, .. } => {
             format!("rolling back update: {done} out of {desired} tasks")
@@ -210,6 +211,7 @@ fn summary_line(view: &ServiceView<'_>, is_terminal: bool) -> String {
     let count = format_count(view.progress);
     let name = view.name;
     match &view.progress.status {
+        Status::Done if view.progress.is_scheduled => format!("{name}: job scheduled"),
         Status::Done if view.progress.is_job => format!("{name}: job complete"),
         Status::Done => format!("{name}: {count}: converged"),
         // The command's error has the reason.

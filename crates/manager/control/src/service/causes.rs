@@ -19,7 +19,7 @@ use super::problems::{
 };
 use super::symptoms::{
     LIMIT_REACHED, MOUNT_FULL, MOUNT_UNRESPONSIVE, NAME_NOT_RESOLVED, PEER_ON_OTHER_NETWORK,
-    PORT_CLOSED, PROCESSES_OOM_KILLED,
+    PORT_CLOSED, PROCESSES_OOM_KILLED, ROUTE_UNANSWERED,
 };
 use crate::status::{crash_loop, task_counts};
 
@@ -40,7 +40,7 @@ pub(crate) const FAULTS: &[Kind] = &[
     NAME_NOT_RESOLVED,
 ];
 /// Effects of any fault, including one of a dependency. Each explains the later ones.
-const EFFECTS: &[Kind] = &[PORT_CLOSED, REQUESTS_FAILING];
+const EFFECTS: &[Kind] = &[PORT_CLOSED, ROUTE_UNANSWERED, REQUESTS_FAILING];
 /// Failures of tasks. Each explains the later ones, and its remedy covers the faults of its task.
 const FAILURES: &[Kind] =
     &[CRASH_LOOP, UPDATE_PAUSED, SERVICE_DEGRADED, UPDATE_PENDING, RECURRING_CRASHES];

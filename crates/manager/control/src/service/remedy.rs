@@ -2,7 +2,7 @@
 
 use swarm_api::object::Stored;
 use swarm_api::readiness::{self, ContainerPort};
-use swarm_api::{ReadinessCheck, Service, Task, TaskState, size};
+use swarm_api::{Node, ReadinessCheck, Service, Task, TaskState, size};
 use swarm_raft_store::View;
 
 use super::lookups::{self, Reason};
@@ -13,12 +13,16 @@ const READABLE_BY_OTHERS: u32 = 0o044;
 pub(super) const UNLESS_WAITING: &str =
     "check its log: it may be waiting for another service, such as its database. Otherwise";
 
+/// Ends the remedy for a task that has not answered in time.
+pub(super) const IF_SLOW: &str = "if the application is only slow to start, raise \
+                                  --update-ready-timeout or update_config.x-ready-timeout";
+
 /// Returns an instruction that addresses the failure of `task`, a task of `service`.
 pub fn for_task(view: &View, service: &Service, task: &Task) -> String {
     let observations = task.observations().cloned().unwrap_or_default();
 
     if task.state() == TaskState::Rejected {
-        return "check the service's image, command and mounts".to_owned();
+        return for_rejection(view, task);
     }
     if observations.oom_kills > 0 {
         return for_memory(task);
@@ -60,6 +64,18 @@ pub fn for_task(view: &View, service: &Service, task: &Task) -> String {
     read_log(service) + &hint
 }
 
+/// Returns the remedy for a task that its node could not prepare.
+fn for_rejection(view: &View, task: &Task) -> String {
+    let remedy = "check the service's image, command and mounts";
+    match view.node_of(task) {
+        Some(node) if view.count::<Node>() > 1 => format!(
+            "{remedy}; if only some nodes can run it, add a constraint such as node.hostname!={}",
+            node.trusted_name()
+        ),
+        _ => remedy.to_owned(),
+    }
+}
+
 /// Returns whether the task is known to listen on any TCP port, also on localhost.
 pub(super) fn has_tcp_socket(task: &Task) -> bool {
     task.listening().is_some_and(|sockets| !sockets.addresses.is_empty())
@@ -81,8 +97,17 @@ fn crash_signal(task: &Task) -> Option<&'static str> {
 
 /// Returns the remedy for a task that has not passed its readiness check in time.
 fn for_late(service: &Service, task: &Task) -> String {
-    const IF_SLOW: &str = "if the application is only slow to start, raise --update-ready-timeout \
-                           or update_config.x-ready-timeout";
+    if let Some((check, sockets)) = task.readiness.as_ref().zip(task.listening())
+        && task.readiness_result().listening
+        && let Some(port) = check.find_closed_port(sockets)
+    {
+        return format!(
+            "correct the published port, or make the application listen on 0.0.0.0:{port}; if that \
+             port need not be open, name those that must be in the container label {}",
+            readiness::LABEL
+        );
+    }
+
     let must_listen = task.readiness.as_ref().is_some_and(|check| check.must_listen);
     if !must_listen || task.readiness_result().listening {
         return for_closed_route(task)

@@ -1,6 +1,7 @@
 //! Problems of applications whose tasks are running, derived from the observations of their nodes.
 
-use swarm_api::readiness::ContainerPort;
+use swarm_api::deployment_failure::Unanswered;
+use swarm_api::readiness::{self, ClosedPort, PortSource};
 use swarm_api::time::UnixTime;
 use swarm_api::{Service, Task, TaskState};
 use swarm_problem::{Check, Kind, Object, Report, Severity};
@@ -13,12 +14,17 @@ use super::remedy;
 pub const PORT_CLOSED: Kind = Kind::new(
     "port-closed",
     Severity::Error,
-    "After the ready timeout, no task of a service listens on a routed port, or on any published port.",
+    "After the ready timeout, a task does not listen on a routed port, or on any published port.",
+);
+pub(crate) const ROUTE_UNANSWERED: Kind = Kind::new(
+    "route-unanswered",
+    Severity::Error,
+    "After the ready timeout, a task has never answered the request for a route with a status below 500.",
 );
 const PORT_IDLE: Kind = Kind::new(
     "port-idle",
     Severity::Note,
-    "A task does not listen on a published or routed port, but it is still starting, or the service is reachable through another port or task.",
+    "A task does not listen on a published or routed port, but it is still starting, or is reachable through another port.",
 );
 pub(super) const PROCESSES_OOM_KILLED: Kind = Kind::new(
     "processes-oom-killed",
@@ -60,6 +66,7 @@ impl Check<View> for Applications {
     fn kinds(&self) -> &'static [Kind] {
         &[
             PORT_CLOSED,
+            ROUTE_UNANSWERED,
             PORT_IDLE,
             PROCESSES_OOM_KILLED,
             CPU_THROTTLED,
@@ -93,34 +100,50 @@ impl Check<View> for Applications {
 }
 
 fn check_ports(service: &Service, tasks: &[&Task], now: UnixTime, report: &mut Report) {
-    let Some(closed) = service.closed_port(tasks.iter().copied()) else { return };
-    let task = closed.task;
-
-    // A task with a socket has started, and has the wrong address or port. One without any may not
-    // have got that far.
-    let mut remedy = closed.remedy();
-    if !remedy::has_tcp_socket(task) {
-        remedy = format!("{}, {remedy}", remedy::UNLESS_WAITING);
-    }
-
     // RabbitMQ opens its ports one by one while it boots, and an FTP server opens its data ports
     // only for a transfer. Neither is a fault.
-    let started_at = task.running_since.map_or(now, UnixTime::from);
-    let is_overdue = started_at + service.ready_timeout() <= now;
-    let kind = if is_overdue && is_unreachable(service, tasks) { PORT_CLOSED } else { PORT_IDLE };
+    let overdue = tasks.iter().copied().filter(|task| {
+        task.running_since.is_some_and(|time| UnixTime::from(time) + service.ready_timeout() <= now)
+    });
+
+    let (kind, task, cause, remedy) = match service.find_unanswered(overdue) {
+        Some(Unanswered::Port(closed)) => {
+            let mut remedy = port_remedy(&closed);
+            if closed.source == PortSource::PublishedPort {
+                let label = readiness::LABEL;
+                remedy += &format!("; if it need not listen, set the container label {label}=none");
+            }
+            (PORT_CLOSED, closed.task, closed.to_string(), format!("{remedy}; {}", remedy::IF_SLOW))
+        }
+        Some(found @ Unanswered::Request { .. }) => {
+            let remedy = format!(
+                "{}; {}; to request another path, set the container label {}",
+                remedy::read_log(service),
+                remedy::IF_SLOW,
+                readiness::PATH_LABEL
+            );
+            (ROUTE_UNANSWERED, found.task(), found.to_string(), remedy)
+        }
+        Some(Unanswered::Unchecked(_)) | None => {
+            let Some(closed) = service.closed_port(tasks.iter().copied()) else { return };
+            (PORT_IDLE, closed.task, closed.to_string(), port_remedy(&closed))
+        }
+    };
     report
-        .add(&kind, Object::of(service), closed.to_string(), remedy)
+        .add(&kind, Object::of(service), cause, remedy)
         .log_of(&task.id)
         .caused_by(&CRASH_LOOP, &service.id)
         .caused_by(&UPDATE_PAUSED, &service.id);
 }
 
-/// Returns whether all of `tasks` reject a routed port, or every public port.
-fn is_unreachable(service: &Service, tasks: &[&Task]) -> bool {
-    let is_closed = |port: &ContainerPort| {
-        tasks.iter().all(|task| task.listening().is_some_and(|sockets| sockets.rejects(*port)))
-    };
-    service.routed_ports().iter().any(is_closed) || service.public_ports().iter().all(is_closed)
+fn port_remedy(closed: &ClosedPort<'_>) -> String {
+    // A task with a socket has started, and has the wrong address or port. One without any may not
+    // have got that far.
+    if remedy::has_tcp_socket(closed.task) {
+        closed.remedy()
+    } else {
+        format!("{}, {}", remedy::UNLESS_WAITING, closed.remedy())
+    }
 }
 
 fn check_memory(service: &Service, tasks: &[&Task], report: &mut Report) {

@@ -170,10 +170,8 @@ fn late_outcome(
     }
 
     // The stored result is `Scheduled`, so only the services that may run later remain to be judged.
-    let is_deferred = |declared: &&Service| {
-        declared.schedule().is_some()
-            || view.by_name::<Service>(declared.name()).is_some_and(may_defer_tasks)
-    };
+    let is_deferred =
+        |declared: &&Service| view.by_name::<Service>(declared.name()).is_some_and(may_defer_tasks);
     let deferred = manifest.services.iter().filter(is_deferred);
     let outcome = combine(deferred.map(|declared| of_member(view, declared, now)));
     match outcome.result() {

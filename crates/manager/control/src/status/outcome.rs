@@ -1,16 +1,16 @@
 //! The outcome of a service's current spec. Histories, stacks, GitOps, problems and notifications
-//! all use this one judgment.
+//! all use this one judgment. [`swarm_api::deployment_failure`] lists the reasons for a failure.
 
 use swarm_api::object::Stored;
 use swarm_api::rollout_status::State;
+use swarm_api::stack::stack_of;
 use swarm_api::time::{UnixTime, to_std_or};
 use swarm_api::{
-    DeployOutcome, DeployResult, JobRun, RunState, Service, Task, TaskState, UpdateState, defaults,
-    sanitize,
+    DeployOutcome, DeployResult, Service, Stack, Task, TaskState, UpdateState, defaults, sanitize,
 };
 use swarm_raft_store::View;
 
-use super::{crash_loop, service_status};
+use super::{crash_loop, find_unanswered, service_status};
 use crate::service::warnings::down_nodes;
 use crate::stack::outcome::has_version_worked;
 
@@ -18,7 +18,14 @@ use crate::stack::outcome::has_version_worked;
 /// the restored spec; see [`of_rolled_back`] for the one that has failed.
 pub fn of_service(view: &View, service: &Service, now: UnixTime) -> DeployOutcome {
     if service.schedule().is_some() {
-        return of_scheduled_job(view, service, now);
+        // Only the schedule is deployed. A run that fails is a problem of the job.
+        let verified = "the job is scheduled".to_owned();
+        let finished_at = deployed_at(service).map(Into::into);
+        return DeployOutcome {
+            verified,
+            finished_at,
+            ..DeployOutcome::new(DeployResult::Succeeded)
+        };
     }
 
     // This check comes first, because tasks that fail their requests keep running and can look
@@ -66,6 +73,10 @@ pub fn of_service(view: &View, service: &Service, now: UnixTime) -> DeployOutcom
         return untested;
     }
 
+    if has_converged && let Some(unanswered) = of_unanswered(view, service, now) {
+        return unanswered;
+    }
+
     let finished_at = monitored_until(view, service);
     if has_converged && finished_at.is_none_or(|time| time <= now) {
         let finished_at = finished_at.map(Into::into);
@@ -95,7 +106,7 @@ pub fn may_defer_tasks(service: &Service) -> bool {
 }
 
 /// Returns the outcome of a service that needs no task now, if its current version has yet to run
-/// one. As for a scheduled job, the first tasks decide the result.
+/// one. The first tasks decide the result.
 ///
 /// A service that is declared with zero replicas is not untested, because it does what its spec
 /// says, and a rollback to that spec starts nothing.
@@ -127,8 +138,7 @@ pub fn success_warning(view: &View, service: &Service) -> Option<String> {
     port_warning(view, service).or_else(|| down_nodes(view, service))
 }
 
-/// Returns a warning about a closed port, which does not fail a deployment. As in Docker, a service
-/// may publish a port that it does not use.
+/// Returns a warning about a closed port next to an open one, which does not fail a deployment.
 fn port_warning(view: &View, service: &Service) -> Option<String> {
     let tasks: Vec<&Task> = view.tasks_by_service(service.id()).collect();
     service.port_warning(&tasks)
@@ -175,33 +185,26 @@ pub fn describe_incident(reason: &str) -> String {
     format!("the deployment had succeeded, but since then: {reason}")
 }
 
-/// Judges a scheduled job by the runs of its current version. One complete run shows that the
-/// version works, and later failures are problems of the job.
-fn of_scheduled_job(view: &View, service: &Service, now: UnixTime) -> DeployOutcome {
-    let deployed_at = service.history.last().and_then(|revision| revision.replaced_at);
-    let deployed_at = deployed_at.map(UnixTime::from);
+/// Returns the outcome of a service whose tasks run, if one of them does not answer.
+fn of_unanswered(view: &View, service: &Service, now: UnixTime) -> Option<DeployOutcome> {
+    let found = find_unanswered(view, service)?;
+    let task = found.task();
 
-    // The previous revision was replaced when this one was deployed. Without one, `None` compares
-    // as less than any time, so all runs count.
-    let all_runs = service.job_status.iter().flat_map(|status| &status.runs);
-    let runs: Vec<&JobRun> =
-        all_runs.filter(|run| run.started_at.map(UnixTime::from) >= deployed_at).collect();
+    // A revision of the stack may repair a service without changing it, as through its database.
+    let stack = view.by_name::<Stack>(stack_of(service));
+    let revised_at = stack.and_then(|stack| stack.revisions.last()?.created_at).map(UnixTime::from);
+    let started_at = task.running_since.map(UnixTime::from);
+    let since = started_at.max(deployed_at(service)).max(revised_at).unwrap_or(now);
 
-    if runs.iter().any(|run| run.state() == RunState::Complete) {
-        return DeployOutcome::new(DeployResult::Succeeded);
+    let deadline = since + service.ready_timeout();
+    let reason = found.to_string();
+    if now < deadline {
+        return Some(DeployOutcome { reason, ..DeployOutcome::new(DeployResult::Deploying) });
     }
-    if let Some(run) = runs.iter().rfind(|run| run.state() == RunState::Failed) {
-        let reason = format!("job failed: {}", run.message);
-        return failure(service, reason, last_failed(view, service), now);
-    }
-    if !runs.is_empty()
-        && let Some(failed) = failure_to_run(view, service, now)
-    {
-        return failed;
-    }
-
-    let reason = "no run has completed yet".to_owned();
-    DeployOutcome { reason, ..DeployOutcome::new(DeployResult::Scheduled) }
+    Some(DeployOutcome {
+        finished_at: Some(deadline.into()),
+        ..failure(service, reason, Some(task), now)
+    })
 }
 
 /// Returns a failure if the service's tasks keep exiting or cannot be scheduled.

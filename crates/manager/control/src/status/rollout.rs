@@ -1,6 +1,7 @@
 //! Rollout status: the progress of a service toward its current spec, or of a job toward the end of
 //! its latest run.
 
+use swarm_api::deployment_failure::Unanswered;
 use swarm_api::rollout_status::State;
 use swarm_api::{
     FailureAction, JobRun, Node, RestartCondition, RestartPolicy, RolloutStatus, RunState, Service,
@@ -20,6 +21,8 @@ pub(super) fn status(view: &View, service: &Service, counts: ServiceCounts) -> R
             done: counts.completed,
             total: counts.total_completions,
             reason,
+            unanswered: None,
+            revision: service.revision_number(),
         };
     }
 
@@ -69,7 +72,24 @@ pub(super) fn status(view: &View, service: &Service, counts: ServiceCounts) -> R
         }
     };
     let (state, reason) = readiness_state(view, service, state).unwrap_or((state, reason));
-    RolloutStatus { state: state.into(), done, total, reason }
+    let unanswered = match state {
+        State::Converged | State::RolledBack => find_unanswered(view, service),
+        _ => None,
+    };
+    RolloutStatus {
+        state: state.into(),
+        done,
+        total,
+        reason,
+        unanswered: unanswered.map(|found| found.to_string()),
+        revision: service.revision_number(),
+    }
+}
+
+/// Returns a running task that does not answer. The report of a node that is down is outdated.
+pub(crate) fn find_unanswered<'v>(view: &'v View, service: &Service) -> Option<Unanswered<'v>> {
+    let tasks = view.tasks_by_service(service.id());
+    service.find_unanswered(tasks.filter(|task| !view.node_of(task).is_some_and(Node::is_down)))
 }
 
 /// Returns the state and the reason that replace `state` because of the tasks' readiness checks.

@@ -1,10 +1,12 @@
 //! Decides what a task must pass to be ready.
 //!
-//! A task must listen only if the task that it replaces was listening, and must answer the request of
-//! a route only if that task did. As in Docker, a service can therefore publish a port that it does
-//! not use. If only ports or routes change, each running task takes over from itself in the same way.
+//! A task must listen only if the task that it replaces was listening, and must serve a route or a
+//! published port only if that task did. As in Docker, a service can therefore publish a port that it
+//! does not use. If only ports or routes change, each running task takes over from itself in the same
+//! way.
 
 use swarm_api::id::{Id, IdBuf};
+use swarm_api::readiness::{ContainerPort, ContainerPorts, format_ports, parse_ports};
 use swarm_api::{
     DeployResult, ReadinessCheck, ReadinessRequest, Service, Task, TaskSpec, TaskState, UpdateState,
 };
@@ -72,17 +74,17 @@ fn add_requirements(service: &Service, check: &mut ReadinessCheck, old: &Task) {
 
     let result = old.readiness_result();
     let mut answers: Vec<(&ReadinessRequest, bool)> = Vec::new();
-    let must_listen = if !has_run(old) || old.is_being_rechecked() {
+    let (must_listen, served) = if !has_run(old) || old.is_being_rechecked() {
         // Version 2 never listened, and version 3 replaces it. Version 1 still sets the bar.
         answers.extend(old_check.requests.iter().map(|request| (request, request.required)));
-        old_check.must_listen
+        (old_check.must_listen, parse_ports(&old_check.required_ports))
     } else if old.state() == TaskState::Running {
         // The statuses of another revision belong to other requests.
         let is_current = result.revision == old_check.revision;
         for (request, status) in old_check.responses(&result) {
             answers.push((request, is_current && request.accepts(status)));
         }
-        result.listening
+        (result.listening, parse_ports(&result.steady_ports))
     } else {
         return;
     };
@@ -92,6 +94,31 @@ fn add_requirements(service: &Service, check: &mut ReadinessCheck, old: &Task) {
         let is_required = must_answer(request, &answers);
         request.required |= is_required;
     }
+
+    if service.ready_ports().is_none() {
+        let inherited = &inherited_ports(service, &served) & &check.container_ports();
+        check.required_ports = format_ports(&(&parse_ports(&check.required_ports) | &inherited));
+    }
+}
+
+/// Returns the targets of the published ports that have worked with an old task, which has `served`
+/// ports. After a change from `8099:80` to `8099:8080`, port 8080 must replace port 80.
+fn inherited_ports(service: &Service, served: &ContainerPorts) -> ContainerPorts {
+    let replaced = service.history.last().and_then(|revision| revision.spec.as_ref());
+    let earlier = replaced.into_iter().chain(&service.previous_spec).flat_map(|spec| spec.ports());
+
+    let mut ports = ContainerPorts::new();
+    for old in earlier {
+        if ContainerPort::target_of(old).is_none_or(|target| !served.contains(&target)) {
+            continue;
+        }
+        for new in service.ports().iter().filter(|new| new.protocol == old.protocol) {
+            if new.target == old.target || (new.published != 0 && new.published == old.published) {
+                ports.extend(ContainerPort::target_of(new));
+            }
+        }
+    }
+    ports
 }
 
 /// Returns whether `request` must succeed. `answers` has the requests of the old task, and whether

@@ -1,10 +1,10 @@
 //! Tests for the evidence that an update requires of its new tasks.
 
-use swarm_api::readiness::{self, ContainerPort, ContainerPorts};
+use swarm_api::readiness::{self, ContainerPort, ContainerPorts, format_ports};
 use swarm_api::time::{UnixTime, to_std};
 use swarm_api::{
-    DeployOutcome, DeployResult, FailureAction, HttpRoute, ReadinessCheck, ReadinessResult,
-    RestartCondition, Revision, TaskObservations, UpdateOrder,
+    DeployOutcome, DeployResult, FailureAction, HttpRoute, ListeningSockets, ReadinessCheck,
+    ReadinessResult, RestartCondition, Revision, TaskObservations, UpdateOrder,
 };
 
 use super::updates::{active_images, one_by_one};
@@ -35,8 +35,7 @@ fn application(world: &World, task: &Task) -> (Vec<u32>, u32) {
         "worker:1" | "worker:2" | "deaf:2" => (Vec::new(), 0),
         "slow:2" if !has_loaded => (Vec::new(), 0),
         "leader:1" | "leader:2" if !is_leader => (Vec::new(), 0),
-        // A call is in progress.
-        "on-demand:1" => (vec![80, 3000], 200),
+        "on-demand:1" | "two-ports:1" => (vec![80, 3000], 200),
         "error:2" => (vec![80], 500),
         _ => (vec![80], 200),
     }
@@ -58,16 +57,24 @@ fn run_node(world: &World, task: &Task) {
 
     let check = task.readiness.as_ref().unwrap();
     let (ports, status) = application(world, task);
+    let addresses = ports.iter().map(|port| format!("0.0.0.0:{port}")).collect();
+    let sockets = ListeningSockets { addresses, ..Default::default() };
     let open: ContainerPorts = ports.into_iter().map(ContainerPort::Tcp).collect();
+    let mut steady = &open & &check.container_ports();
+    if task.container().unwrap().image == "on-demand:1" {
+        // A call is in progress.
+        steady.remove(&ContainerPort::Tcp(3000));
+    }
     let statuses = check.requests.iter().map(|request| if request.port == 80 { status } else { 0 });
     let mut result = ReadinessResult {
         revision: check.revision,
         listening: check.is_listening(&open),
         http_statuses: statuses.collect(),
         late: false,
+        steady_ports: format_ports(&steady),
     };
 
-    let is_ready = check.find_problem(&result, None).is_none();
+    let is_ready = check.find_problem(&result, Some(&sockets)).is_none();
     let started_at = UnixTime::from(task.status.as_ref().unwrap().timestamp.unwrap());
     let is_overdue = world.now >= started_at + to_std(task.ready_timeout.as_ref().unwrap());
     result.late =
@@ -80,8 +87,11 @@ fn run_node(world: &World, task: &Task) {
         return;
     }
     world.edit::<Task>(&task.id, |task| {
-        task.status.as_mut().unwrap().observations =
-            Some(TaskObservations { readiness: Some(result.clone()), ..Default::default() });
+        task.status.as_mut().unwrap().observations = Some(TaskObservations {
+            readiness: Some(result.clone()),
+            listening: Some(sockets.clone()),
+            ..Default::default()
+        });
     });
 }
 
@@ -245,6 +255,24 @@ fn change_that_keeps_the_tasks_is_an_update() {
 
         assert_eq!(world.update_state("web"), expected, "{port} {action:?}");
         assert_eq!(world.tasks("web").len(), 1);
+    }
+}
+
+#[test]
+fn working_route_does_not_excuse_a_published_port_that_stops_working() {
+    // The application drops port 3000, or port 8080 gets a wrong target.
+    for (image, target) in [("plain:2", 80), ("two-ports:1", 81)] {
+        let config = config(UpdateOrder::StopFirst, FailureAction::FailurePause);
+        let mut world = deployed("two-ports:1", 1, config);
+        world.update_service("web", |spec| {
+            task_template(spec).container.as_mut().unwrap().image = image.into();
+            spec.endpoint.as_mut().unwrap().ports[0].target = target;
+        });
+        run_for(&mut world, SETTLE_SECS);
+
+        assert_eq!(world.update_state("web"), UpdateState::UpdatePaused, "{image}");
+        let problem = world.tasks("web").pop().unwrap().describe_late();
+        assert!(problem.contains("does not listen on its published port"), "{problem}");
     }
 }
 
