@@ -35,6 +35,7 @@ pub mod ports;
 pub mod problems;
 pub mod remedy;
 mod resolve;
+mod rollback_target;
 mod rpc;
 mod secret_variables;
 pub mod symptoms;
@@ -381,7 +382,7 @@ impl ServiceUpdate {
                 }
                 stored
             }
-            Some(spec) => apply_spec(stored, spec, now)?,
+            Some(spec) => apply_spec(tx.view(), stored, spec, now)?,
             None => roll_back(context, tx, stored, self.request.rollback_to, now)?,
         };
 
@@ -465,7 +466,12 @@ fn require_spec(spec: Option<ServiceSpec>) -> Result<ServiceSpec, ApiError> {
 }
 
 /// Returns `service` with a new spec. Fails if the spec changes the name or the mode.
-fn apply_spec(mut service: Service, spec: ServiceSpec, now: UnixTime) -> Result<Service, ApiError> {
+fn apply_spec(
+    view: &View,
+    mut service: Service,
+    spec: ServiceSpec,
+    now: UnixTime,
+) -> Result<Service, ApiError> {
     let name = spec.name();
     if name != service.name() {
         return Err(ApiError::Unsupported(format!(
@@ -491,9 +497,8 @@ fn apply_spec(mut service: Service, spec: ServiceSpec, now: UnixTime) -> Result<
         service.auto_update_status = None;
     }
 
-    // The spec of a paused update has failed, so a rollback must return to the one before it.
-    let has_failed = service.update_state() == UpdateState::UpdatePaused && !has_canary;
-    let last_working = service.previous_spec.take_if(|_| has_failed);
+    let keeps_target = rollback_target::is_kept(view, &service, &spec, now);
+    let last_working = service.previous_spec.take();
     let last_working_version = service.previous_spec_version;
     let last_working_values = std::mem::take(&mut service.previous_submitted_values);
 
@@ -504,7 +509,7 @@ fn apply_spec(mut service: Service, spec: ServiceSpec, now: UnixTime) -> Result<
         service.spec_version = service.version();
     }
     revision::replace_spec(&mut service, spec.clone(), now.into());
-    if last_working.is_some() {
+    if keeps_target {
         service.previous_spec = last_working;
         service.previous_spec_version = last_working_version;
         service.previous_submitted_values = last_working_values;
@@ -545,8 +550,8 @@ fn rerun_job(service: &mut Service, before: &ServiceSpec, after: &ServiceSpec, n
     }
 }
 
-/// Rolls back to revision `revision_number`. If it is 0, swaps the current and previous specs, so a
-/// second rollback undoes the first.
+/// Rolls back to revision `revision_number`. If it is 0, swaps the current and previous specs; see
+/// [`rollback_target`].
 fn roll_back(
     context: &ControlContext,
     tx: &Transaction,
@@ -556,9 +561,7 @@ fn roll_back(
 ) -> Result<Service, ApiError> {
     let name = service.name();
     let target = match revision_number {
-        0 => service.previous_spec.clone().ok_or_else(|| {
-            ApiError::Conflict(format!("service {name} does not have a previous spec"))
-        })?,
+        0 => rollback_target::find(&service)?.clone(),
         _ => revision::restore_spec(&service, revision_number)
             .map_err(|reason| ApiError::Conflict(format!("service {name} {reason}")))?,
     };

@@ -4,13 +4,14 @@ use swarm_access::error::ApiError;
 use swarm_api::id::Id;
 use swarm_api::object::Stored;
 use swarm_api::time::UnixTime;
-use swarm_raft_store::Transaction;
+use swarm_raft_store::{Transaction, View};
 use swarm_rpc::prelude::*;
 
 use super::batch::BatchLimiter;
 use super::{ServiceUpdate, create_one, new_service};
 use crate::context::ControlContext;
 use crate::operator::restricted_client;
+use crate::status::service_status;
 
 /// Applies defaults to the spec of a declared service and runs the validation that does not require
 /// the store.
@@ -62,7 +63,7 @@ impl<'a> ServiceApplier<'a> {
                     explicit_replicas: true,
                     ..UpdateServiceRequest::default()
                 };
-                let spec = spec.map(|spec| with_runtime_state(spec, stored));
+                let spec = spec.map(|spec| with_runtime_state(tx.view(), spec, stored));
                 let update = ServiceUpdate { request, spec };
 
                 let is_noop = update.is_noop(self.context, tx.view())?;
@@ -96,12 +97,32 @@ impl<'a> ServiceApplier<'a> {
 
 /// Copies into a declared spec the values that have changed at run time and that a deployment must
 /// not reset: an automatically updated image, the counter of forced restarts, and the replica count
-/// of an autoscaled service, clamped to the new range.
-fn with_runtime_state(mut spec: ServiceSpec, stored: &Service) -> ServiceSpec {
+/// of an autoscaled service, clamped to the new range. Work that has failed is forced to run again.
+fn with_runtime_state(view: &View, mut spec: ServiceSpec, stored: &Service) -> ServiceSpec {
     stored.keep_auto_updated_image(&mut spec);
+    let needs_retry = has_failed_work(view, stored);
     if let (Some(task), Some(stored)) = (&mut spec.task, stored.task_spec()) {
-        task.force_update = stored.force_update;
+        task.force_update = stored.force_update.wrapping_add(u64::from(needs_retry));
     }
     spec.keep_autoscaled_replicas(stored);
     spec
+}
+
+/// Returns whether a deployment that leaves the service unchanged would only report an old failure:
+/// that of a job, or of tasks that are not restarted. Nothing that runs is interrupted for a retry.
+fn has_failed_work(view: &View, service: &Service) -> bool {
+    let tasks = || view.tasks_by_service(service.id()).filter(|task| service.is_current_task(task));
+    let is_running = |task: &Task| matches!(task.state(), TaskState::Starting | TaskState::Running);
+    if service.schedule().is_some() || tasks().any(|task| task.should_run() && is_running(task)) {
+        return false;
+    }
+
+    match service.latest_run().map(JobRun::state) {
+        Some(RunState::Active) => tasks().any(Task::has_failed),
+        Some(state) => state == RunState::Failed,
+        None => {
+            let rollout = service_status(view, service).rollout;
+            rollout.is_some_and(|rollout| rollout.state() == rollout_status::State::Failed)
+        }
+    }
 }

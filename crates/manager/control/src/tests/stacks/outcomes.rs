@@ -13,7 +13,7 @@ use swarm_problem::Check;
 use swarm_problem::list::root_causes;
 
 use super::*;
-use crate::service::problems::{Deployments, RunningTasks};
+use crate::service::problems::{Deployments, JobRuns, RunningTasks};
 use crate::service::remedy;
 use crate::service::symptoms::Applications;
 use crate::stack::outcome::OutcomeRecorder;
@@ -317,6 +317,124 @@ fn automatic_rollback_does_not_return_to_a_paused_update() {
     });
 }
 
+fn job(name: &str, image: &str) -> ServiceSpec {
+    let mut job = spec(name);
+    container(&mut job).image = image.into();
+    let mode = ReplicatedJobMode { max_concurrent: 1, total_completions: 1 };
+    job.mode = Some(service_spec::Mode::ReplicatedJob(mode));
+    job
+}
+
+impl Shop {
+    /// Deploys a web service that waits for a migration, which ends in `state`.
+    async fn release_with_migration(&mut self, image: &str, state: TaskState) {
+        let mut migration =
+            job("shop_migrate", &format!("migrate-{}", image.replace("bad", "app")));
+        let restart =
+            RestartPolicy { condition: RestartCondition::None.into(), ..Default::default() };
+        migration.task.as_mut().unwrap().restart = Some(restart);
+
+        let mut stack = shop_with_image(image, ROLL_BACK);
+        let condition = DependencyCondition::ServiceCompleted.into();
+        web(&mut stack).depends_on =
+            vec![Dependency { service: "shop_migrate".into(), condition, ..Default::default() }];
+        stack.services.push(declare(migration));
+        deploy(&self.context, stack).await.unwrap();
+        self.advance(1).await;
+
+        let id = stored::<Service>(&self.context, "shop_migrate").id;
+        let task = self.world.tasks(&id).pop().unwrap();
+        assert_eq!(task.state(), TaskState::Running, "the migration should run");
+        self.world.report_state(&task.id, state);
+        self.advance(60).await;
+    }
+}
+
+#[test]
+fn rollback_does_not_return_to_a_release_whose_migration_failed() {
+    run(async {
+        let mut shop = Shop::new();
+        shop.release_with_migration("app:1", TaskState::Complete).await;
+        shop.release_with_migration("app:2", TaskState::Failed).await;
+        shop.release_with_migration("bad:3", TaskState::Complete).await;
+
+        assert_eq!(current_image(&shop.context), "app:1");
+        assert_eq!(shop.results().await, ["succeeded", "failed", "rolled back"]);
+    });
+}
+
+#[test]
+fn first_release_that_never_ran_is_no_rollback_target() {
+    run(async {
+        let mut shop = Shop::new();
+        shop.release_with_migration("app:1", TaskState::Failed).await;
+        shop.release_with_migration("bad:2", TaskState::Complete).await;
+        assert_eq!(current_image(&shop.context), "bad:2");
+    });
+}
+
+#[test]
+fn retry_runs_a_failed_job_again() {
+    run(async {
+        let mut shop = Shop::new();
+        shop.release_with_migration("app:1", TaskState::Failed).await;
+        shop.release_with_migration("app:1", TaskState::Complete).await;
+        assert_eq!(shop.results().await, ["failed", "succeeded"]);
+    });
+}
+
+#[test]
+fn second_rollback_does_not_restore_a_failed_release() {
+    run(async {
+        let mut shop = Shop::new();
+        shop.release("app:1", PAUSE, 60).await;
+        shop.release("app:2", PAUSE, 1).await;
+        shop.release("bad:3", PAUSE, 60).await;
+
+        for is_accepted in [true, false] {
+            let service = stored::<Service>(&shop.context, "shop_web");
+            let request = update_request(&service, ServiceSpec::default());
+            let request = UpdateServiceRequest { rollback: true, ..request };
+            assert_eq!(crate::service::update(&shop.context, request).await.is_ok(), is_accepted);
+            shop.advance(60).await;
+            assert_eq!(current_image(&shop.context), "app:1");
+        }
+    });
+}
+
+#[test]
+fn first_deployment_fails_while_its_route_does_not_answer() {
+    run(async {
+        let mut shop = Shop::new();
+        let stack = shop_with(|stack| {
+            let route = HttpRoute { host: "shop.test".into(), port: 80, ..Default::default() };
+            web(stack).routes = vec![route];
+        });
+        deploy(&shop.context, stack).await.unwrap();
+        shop.advance(1).await;
+
+        for (status, seconds, result, codes) in [
+            (500, 60, "deploying", &[][..]),
+            (500, 70, "failed", &["route-unanswered"][..]),
+            (302, 1, "succeeded", &[][..]),
+        ] {
+            shop.world.edit::<Task>(&shop.running_task().id, |task| {
+                let addresses = vec!["0.0.0.0:80".into()];
+                let readiness =
+                    ReadinessResult { http_statuses: vec![status], ..Default::default() };
+                task.status.as_mut().unwrap().observations = Some(TaskObservations {
+                    listening: Some(ListeningSockets { addresses, ..Default::default() }),
+                    readiness: Some(readiness),
+                    ..Default::default()
+                });
+            });
+            shop.advance(seconds).await;
+            assert_eq!(shop.results().await, [result]);
+            assert_eq!(shop.codes(), codes);
+        }
+    });
+}
+
 #[test]
 fn crash_loop_is_one_problem_while_the_task_is_up_and_ends_with_a_long_run() {
     run(async {
@@ -427,32 +545,31 @@ fn revision_that_keeps_exiting_with_zero_fails_and_notifies() {
 }
 
 #[test]
-fn scheduled_job_has_a_result_only_after_its_first_run() {
-    for (state, expected) in [(TaskState::Complete, "succeeded"), (TaskState::Failed, "failed")] {
-        run(async {
-            let mut shop = Shop::new();
-            let stack = shop_with(|stack| {
-                let spec = web(stack);
-                let mode = ReplicatedJobMode { max_concurrent: 1, total_completions: 1 };
-                spec.mode = Some(service_spec::Mode::ReplicatedJob(mode));
-                spec.schedule = Some(Schedule { cron: "*/5 * * * *".into(), ..Default::default() });
-                spec.task.as_mut().unwrap().restart = Some(RestartPolicy {
-                    condition: RestartCondition::None.into(),
-                    ..Default::default()
-                });
-            });
-            deploy(&shop.context, stack).await.unwrap();
-            shop.advance(1).await;
-            assert_eq!(shop.results().await, ["scheduled"]);
+fn runs_of_a_scheduled_job_are_problems_and_no_results() {
+    run(async {
+        let mut shop = Shop::new();
+        let mut nightly = job("shop_nightly", "app:1");
+        nightly.schedule = Some(Schedule { cron: "*/5 * * * *".into(), ..Default::default() });
+        deploy(&shop.context, shop_with(|stack| stack.services.push(declare(nightly.clone()))))
+            .await
+            .unwrap();
+        shop.advance(60).await;
+        assert_eq!(shop.results().await, ["succeeded"]);
 
-            shop.advance(300).await;
-            assert_eq!(shop.results().await, ["scheduled"]);
-            let job = stored::<Service>(&shop.context, "shop_web");
-            shop.world.report_state(&shop.world.tasks(&job.id)[0].id, state);
-            shop.advance(2).await;
-            assert_eq!(shop.results().await, [expected]);
-        });
-    }
+        let codes = |shop: &Shop| -> Vec<String> {
+            let problems = JobRuns.problems(&shop.world.store.view(), shop.world.now);
+            problems.into_iter().map(|problem| problem.code).collect()
+        };
+        shop.advance(600).await;
+        assert_eq!(codes(&shop), ["job-run-blocking"]);
+
+        let id = stored::<Service>(&shop.context, "shop_nightly").id;
+        shop.world.report_state(&shop.world.tasks(&id)[0].id, TaskState::Failed);
+        shop.advance(30).await;
+        assert_eq!(shop.world.tasks(&id).len(), 1, "a run should be one attempt");
+        assert_eq!(codes(&shop), ["job-failed"]);
+        assert_eq!(shop.results().await, ["succeeded"]);
+    });
 }
 
 #[test]
