@@ -16,7 +16,7 @@ use crate::time::to_proto;
 pub const RESTART_DELAY: Duration = Duration::from_secs(5);
 /// Time for which a new task is monitored before the update continues.
 pub const UPDATE_MONITOR: Duration = Duration::from_secs(5);
-/// Time within which a new task must listen on the ports that its predecessor serves.
+/// Time within which a new task must find a node, and then serve its ports and routes.
 pub const READY_TIMEOUT: Duration = Duration::from_secs(120);
 /// Number of slots updated concurrently.
 pub const UPDATE_PARALLELISM: u64 = 1;
@@ -56,7 +56,7 @@ impl ServiceSpec {
         }
 
         if let Some(task) = &mut self.task {
-            fill_task_defaults(task, is_job);
+            fill_task_defaults(task, is_job, self.schedule.is_some());
         }
         if let Some(canary) = &mut self.canary {
             canary.fill_defaults();
@@ -79,14 +79,20 @@ impl ServiceSpec {
     }
 }
 
-fn fill_task_defaults(task: &mut TaskSpec, is_job: bool) {
+fn fill_task_defaults(task: &mut TaskSpec, is_job: bool, is_scheduled: bool) {
     // The delay stays unset, because the default backs off and an explicit delay of 5 s does not.
     let restart = task.restart.get_or_insert_default();
     restart.window.get_or_insert_default();
 
-    // A job task that succeeded must not be restarted.
+    // A job task that succeeded must not be restarted. As with cron, a scheduled run is one attempt
+    // unless the user has asked for more.
     if is_job && restart.condition() == RestartCondition::Any {
-        restart.set_condition(RestartCondition::OnFailure);
+        let runs_once = is_scheduled && restart.max_attempts == 0;
+        restart.set_condition(if runs_once {
+            RestartCondition::None
+        } else {
+            RestartCondition::OnFailure
+        });
     }
 
     if let Some(container) = &mut task.container {

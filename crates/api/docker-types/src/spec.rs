@@ -125,6 +125,7 @@ objects! {
         timezone: String [omitempty],
         concurrency: Name<Concurrency>,
         history_limit: u32 as "History" [omitempty],
+        timeout: ZeroIsUnset<Nanos> [omitempty],
     }
 
     /// The policy for automatic image updates.

@@ -283,7 +283,7 @@ fn endpoint_needs(endpoint: &EndpointSpec) -> impl Iterator<Item = Need> {
 }
 
 fn schedule_need(schedule: &Schedule) -> Option<Need> {
-    let Schedule { cron: _, timezone: _, concurrency: _, history_limit: _ } = schedule;
+    let Schedule { cron: _, timezone: _, concurrency: _, history_limit: _, timeout: _ } = schedule;
     match schedule.concurrency() {
         Concurrency::Forbid | Concurrency::Replace => None,
         // No quota can limit how many tasks overlapping runs create.

@@ -39,7 +39,7 @@ const GROUPS: [(&str, &str); 13] = [
         "rollback-parallelism rollback-delay rollback-monitor rollback-ready-timeout \
          rollback-failure-action rollback-max-failure-ratio rollback-order",
     ),
-    ("Jobs", "max-concurrent schedule timezone concurrency history"),
+    ("Jobs", "max-concurrent schedule timezone concurrency history run-timeout"),
     ("Logs", "log"),
 ];
 

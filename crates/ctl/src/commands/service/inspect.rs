@@ -216,6 +216,9 @@ fn write_job(out: &mut PrettyOutput, service: &Service) {
         let zone = if schedule.timezone.is_empty() { "UTC" } else { &schedule.timezone };
         let policy = concurrency(schedule.concurrency());
         out.line("Schedule", format!("{} {zone} (concurrency: {policy})", schedule.cron));
+        if let Some(limit) = schedule.time_limit() {
+            out.line(" Time Limit", swarm_api::duration::format(limit));
+        }
     }
 
     let Some(status) = &service.job_status else { return };

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use swarm_api::time::UnixTime;
 use swarm_api::{
-    Concurrency, JobRun, JobStatus, ReplicatedJobMode, RunState, Service, Task, TaskState,
-    service_spec,
+    Concurrency, JobRun, JobStatus, ReplicatedJobMode, RunState, Schedule, Service, Task,
+    TaskState, duration, service_spec,
 };
 
 use super::global::eligible_nodes;
@@ -28,6 +28,7 @@ const LATE_THRESHOLD: Duration = Duration::from_secs(60);
 /// Advances the job's runs.
 pub(crate) fn reconcile(pass: &mut Pass<'_>, service: &Service, wakeup: &mut WakeupTime) {
     let mut service = service.clone();
+    fail_overdue_runs(pass.now, &mut service);
     start_due_run(pass.now, &mut service, wakeup);
 
     // The runs are taken out so that they can be changed while the service is borrowed.
@@ -41,7 +42,29 @@ pub(crate) fn reconcile(pass: &mut Pass<'_>, service: &Service, wakeup: &mut Wak
 
     service.job_status.get_or_insert_default().runs = runs;
     job::prune_history(&mut service);
+    for run in service.job_status.iter().flat_map(|status| &status.runs) {
+        if let Some(time) = deadline(service.schedule().and_then(Schedule::time_limit), run) {
+            wakeup.request_at(time);
+        }
+    }
     pass.put_service(service);
+}
+
+/// Returns the time at which an active run exceeds `limit`.
+fn deadline(limit: Option<Duration>, run: &JobRun) -> Option<UnixTime> {
+    let started_at = run.started_at.filter(|_| run.state() == RunState::Active)?;
+    Some(UnixTime::from(started_at) + limit?)
+}
+
+/// Fails the runs that have exceeded the time limit of the schedule.
+fn fail_overdue_runs(now: UnixTime, service: &mut Service) {
+    let Some(limit) = service.schedule().and_then(Schedule::time_limit) else { return };
+    for run in service.job_status.iter_mut().flat_map(|status| &mut status.runs) {
+        if deadline(Some(limit), run).is_some_and(|time| time <= now) {
+            let message = format!("exceeded its time limit of {}", duration::format(limit));
+            job::finish_run(run, now, RunState::Failed, message);
+        }
+    }
 }
 
 fn may_create_tasks(service: &Service, run: &JobRun) -> bool {
@@ -93,8 +116,8 @@ fn late_message(cron: &CronSchedule, due: UnixTime, now: UnixTime, count: u64) -
     }
 }
 
-/// Shuts down the tasks of replaced runs and removes the tasks of pruned runs. Returns whether new
-/// tasks can start. They wait until the obsolete tasks have stopped or are overdue to stop, so that
+/// Shuts down the tasks of replaced and overdue runs, and removes those of pruned runs. Returns whether
+/// new tasks can start. They wait until the obsolete tasks have stopped or are overdue to stop, so that
 /// the job does not run twice concurrently.
 fn stop_obsolete_runs(
     pass: &mut Pass<'_>,
@@ -113,6 +136,9 @@ fn stop_obsolete_runs(
         let desired = match run.map(JobRun::state) {
             None => TaskState::Remove,
             Some(RunState::Replaced) if !task.is_completed_job_task() => TaskState::Shutdown,
+            Some(RunState::Failed) if service.schedule().is_some() && !task.is_terminal() => {
+                TaskState::Shutdown
+            }
             Some(_) => continue,
         };
         if may_be_running(pass, task) {

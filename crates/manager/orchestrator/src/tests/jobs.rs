@@ -235,3 +235,23 @@ fn missed_occurrences_coalesce_into_one_run() {
     assert_eq!(runs.len(), 1);
     assert!(runs[0].message.starts_with("was due 12 times since 1970-01-01 00:20 UTC"), "{runs:?}");
 }
+
+#[test]
+fn run_is_stopped_at_its_time_limit_and_the_next_one_starts() {
+    let mut world = World::new(&["a"]);
+    world.create_service("backup", 1, |spec| {
+        as_cron_job("*/5 * * * *", Concurrency::Forbid)(spec);
+        spec.schedule.as_mut().unwrap().timeout = seconds(100);
+    });
+    // The first run is due after 200 seconds.
+    world.advance_secs(299);
+    assert_eq!(world.running_count("backup"), 1);
+
+    world.advance_secs(60);
+    assert_eq!(world.running_count("backup"), 0);
+    assert!(runs(&world, "backup")[0].message.starts_with("exceeded its time limit"));
+
+    world.advance_secs(150);
+    assert_eq!(run_states(&world, "backup"), [RunState::Failed, RunState::Active]);
+    assert_eq!(world.running_count("backup"), 1);
+}

@@ -1,8 +1,10 @@
 //! Job options: concurrency and schedule.
 
+use std::time::Duration;
+
 use anyhow::{Result, bail};
 use clap::{Args, ValueEnum};
-use swarm_api::{Concurrency, Schedule, ServiceSpec, service_spec};
+use swarm_api::{Concurrency, RestartCondition, Schedule, ServiceSpec, service_spec};
 
 #[derive(ValueEnum, Clone, Copy, Debug, PartialEq)]
 enum ConcurrencyFlag {
@@ -32,6 +34,9 @@ pub struct JobFlags {
     /// Number of finished runs to retain for a scheduled job (default: 5)
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100))]
     history: Option<u32>,
+    /// Time after which a scheduled run is stopped and fails (default: 0s, for no limit)
+    #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
+    run_timeout: Option<Duration>,
 }
 
 impl JobFlags {
@@ -43,20 +48,33 @@ impl JobFlags {
             (Some(_), _) => bail!("max-concurrent can only be used with replicated-job mode"),
         }
 
+        let was_scheduled = spec.schedule.is_some();
         match &self.schedule {
             Some(cron) if cron.is_empty() => spec.schedule = None,
             Some(cron) => spec.schedule.get_or_insert_default().cron.clone_from(cron),
             None => {}
         }
+
+        // The stored condition is the default for a job without a schedule, which retries forever.
+        // The managers replace `Any` with the default for a scheduled one.
+        if !was_scheduled
+            && spec.schedule.is_some()
+            && let Some(restart) = spec.task.as_mut().and_then(|task| task.restart.as_mut())
+            && restart.condition() == RestartCondition::OnFailure
+        {
+            restart.set_condition(RestartCondition::Any);
+        }
         self.apply_schedule_options(spec.schedule.as_mut())
     }
 
     fn apply_schedule_options(&self, schedule: Option<&mut Schedule>) -> Result<()> {
-        let has_options =
-            self.timezone.is_some() || self.concurrency.is_some() || self.history.is_some();
+        let has_options = self.timezone.is_some()
+            || self.concurrency.is_some()
+            || self.history.is_some()
+            || self.run_timeout.is_some();
         let Some(schedule) = schedule else {
             if has_options {
-                bail!("--timezone, --concurrency and --history require --schedule");
+                bail!("--timezone, --concurrency, --history and --run-timeout require --schedule");
             }
             return Ok(());
         };
@@ -70,6 +88,9 @@ impl JobFlags {
                 ConcurrencyFlag::Allow => Concurrency::Allow,
                 ConcurrencyFlag::Replace => Concurrency::Replace,
             });
+        }
+        if let Some(limit) = self.run_timeout {
+            schedule.timeout = (!limit.is_zero()).then(|| swarm_api::time::to_proto(limit));
         }
         schedule.history_limit = self.history.unwrap_or(schedule.history_limit);
         Ok(())

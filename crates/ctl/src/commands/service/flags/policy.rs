@@ -37,7 +37,7 @@ pub(super) enum OrderFlag {
 // Restart options for `service create` and `service update`.
 #[derive(Args, Debug, Default, PartialEq)]
 pub struct RestartFlags {
-    /// Condition under which tasks are restarted (default: any)
+    /// Condition under which tasks are restarted (default: any, or none for a scheduled job)
     #[arg(long, value_enum, value_name = "CONDITION")]
     restart_condition: Option<RestartConditionFlag>,
     /// Delay between restart attempts (default: 5s, growing to 30s)
@@ -65,6 +65,13 @@ impl RestartFlags {
                 RestartConditionFlag::OnFailure => RestartCondition::OnFailure,
                 RestartConditionFlag::Any => RestartCondition::Any,
             });
+        }
+        // A number of attempts asks for restarts, which a scheduled job does not have by default.
+        if self.restart_condition.is_none()
+            && self.restart_max_attempts.is_some_and(|count| count > 0)
+            && policy.condition() == RestartCondition::None
+        {
+            policy.set_condition(RestartCondition::OnFailure);
         }
         if let Some(delay) = self.restart_delay {
             policy.delay = Some(swarm_api::time::to_proto(delay));

@@ -4,7 +4,7 @@ use swarm_access::error::ApiError;
 use swarm_api::ServiceSpec;
 use swarm_orchestrator::cron::CronSchedule;
 
-use super::invalid;
+use super::{check_duration, invalid};
 
 /// Maximum number of finished runs retained per job. Each retained run also keeps its tasks in the
 /// store.
@@ -29,5 +29,6 @@ pub(super) fn check(spec: &ServiceSpec) -> Result<(), ApiError> {
         );
         return Err(ApiError::Invalid(message));
     }
+    check_duration(schedule.timeout.as_ref(), "time limit of a run")?;
     CronSchedule::parse(schedule).map(drop).map_err(invalid)
 }
