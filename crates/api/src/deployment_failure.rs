@@ -17,7 +17,10 @@ use std::fmt;
 
 use crate::object::Stored;
 use crate::readiness::{ClosedPort, ContainerPort, ContainerPorts, PortSource};
-use crate::{ReadinessRequest, RequestCheck, RequestVerdict, Service, Task, TaskState, slot};
+use crate::{
+    ReadinessRequest, RequestCheck, RequestVerdict, Service, Task, TaskState, TerminationReason,
+    slot,
+};
 
 /// The reason why a running task does not count as answering.
 #[derive(Debug)]
@@ -26,7 +29,11 @@ pub enum Unanswered<'a> {
     Unchecked(&'a Task),
     Port(ClosedPort<'a>),
     /// The request for a route has failed. `status` is 0 if there was no response.
-    Request { task: &'a Task, request: &'a ReadinessRequest, status: u32 },
+    Request {
+        task: &'a Task,
+        request: &'a ReadinessRequest,
+        status: u32,
+    },
 }
 
 impl<'a> Unanswered<'a> {
@@ -165,6 +172,15 @@ impl Service {
 }
 
 impl Task {
+    /// Returns whether the task's node could not prepare it. The managers also reject tasks, when they
+    /// evict them.
+    pub fn was_rejected_by_node(&self) -> bool {
+        self.status.as_ref().is_some_and(|status| {
+            status.state() == TaskState::Rejected
+                && status.termination_reason() == TerminationReason::Unspecified
+        })
+    }
+
     /// Describes a task that has found no node.
     pub fn describe_unplaced(&self) -> String {
         format!("{} cannot be scheduled: {}", self.slot_name(), self.status_reason())

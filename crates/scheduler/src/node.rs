@@ -16,7 +16,8 @@ use crate::resources::NodeResources;
 
 /// Time window in which task failures affect a node's rank.
 const FAILURE_WINDOW: Duration = Duration::from_secs(5 * 60);
-/// Number of recent failures of a spec at which a node is penalized.
+/// Number of recent failures of a spec at which a node is penalized. One rejection is enough, because
+/// the task has not run, and what it lacks is often missing only on that node.
 const FAILURE_THRESHOLD: usize = 5;
 /// Maximum number of failures recorded per node and spec. Additional entries would not affect any
 /// decision.
@@ -33,11 +34,19 @@ pub struct NodeInfo {
     /// Number of tasks using each protocol and port. The count is 2 while a replacement waits for
     /// its predecessor to stop.
     host_ports: HashMap<(i32, u32), usize>,
-    /// Failure times by task ID, keyed by service ID and spec version.
-    failures: HashMap<(IdBuf<Service>, u64), FailureTimes>,
+    /// Failures by task ID, keyed by service ID and spec version.
+    failures: HashMap<(IdBuf<Service>, u64), BTreeMap<IdBuf<Task>, Failure>>,
 }
 
-type FailureTimes = BTreeMap<IdBuf<Task>, UnixTime>;
+/// The failure of one task.
+#[derive(Clone, Copy, Debug, PartialEq)]
+struct Failure {
+    at: UnixTime,
+    /// Number of consecutive failures in the task's slot, including this one. The task history is too
+    /// short to count them.
+    streak: usize,
+    is_rejection: bool,
+}
 
 /// Resources and ports reserved by a task on its node.
 #[derive(Clone, Debug, PartialEq)]
@@ -82,8 +91,8 @@ impl NodeInfo {
         self.host_ports.contains_key(port)
     }
 
-    /// Returns the number of recent failures of a spec on this node, or 0 if it is below
-    /// [`FAILURE_THRESHOLD`].
+    /// Returns the number of recent failures of a spec on this node, or 0 if the node is not
+    /// penalized; see [`FAILURE_THRESHOLD`].
     pub(crate) fn recent_failures(
         &self,
         service_id: &Id<Service>,
@@ -95,12 +104,16 @@ impl NodeInfo {
         }
 
         let key = (service_id.to_owned(), spec_version);
-        let Some(times) = self.failures.get(&key) else { return 0 };
-        let count = times
-            .values()
-            .filter(|at| now.saturating_duration_since(**at) <= FAILURE_WINDOW)
-            .count();
-        if count >= FAILURE_THRESHOLD { count } else { 0 }
+        let Some(failures) = self.failures.get(&key) else { return 0 };
+        let recent = || {
+            failures
+                .values()
+                .filter(|failure| now.saturating_duration_since(failure.at) <= FAILURE_WINDOW)
+        };
+        let count = recent().map(|failure| failure.streak).fold(recent().count(), usize::max);
+        let is_penalized =
+            count >= FAILURE_THRESHOLD || recent().any(|failure| failure.is_rejection);
+        if is_penalized { count } else { 0 }
     }
 
     /// Reserves the resources of a newly assigned task.
@@ -153,15 +166,21 @@ impl NodeInfo {
         let failed_at = task.status.as_ref().and_then(|s| s.timestamp.as_ref());
         let failed_at = failed_at.map_or(UnixTime::EPOCH, UnixTime::from);
 
-        let times =
-            self.failures.entry((task.service_id().to_owned(), task.spec_version)).or_default();
-        times.insert(task.id().to_owned(), failed_at);
+        let failure = Failure {
+            at: failed_at,
+            streak: (task.consecutive_failures as usize).saturating_add(1),
+            is_rejection: task.was_rejected_by_node(),
+        };
 
-        if times.len() > MAX_RECORDED_FAILURES
+        let failures =
+            self.failures.entry((task.service_id().to_owned(), task.spec_version)).or_default();
+        failures.insert(task.id().to_owned(), failure);
+
+        if failures.len() > MAX_RECORDED_FAILURES
             && let Some(oldest) =
-                times.iter().min_by_key(|(_, failed_at)| **failed_at).map(|(id, _)| id.clone())
+                failures.iter().min_by_key(|(_, failure)| failure.at).map(|(id, _)| id.clone())
         {
-            times.remove(&oldest);
+            failures.remove(&oldest);
         }
     }
 }

@@ -16,6 +16,7 @@ use super::volume::replica::{self, STOP_FIRST_REASON};
 
 mod batch;
 mod predecessor;
+pub(crate) mod rejection;
 mod stateful;
 pub(crate) mod volume_affinity;
 

@@ -1,6 +1,8 @@
 //! Task reaper. Deletes task history beyond the retention limit, and stopped tasks that are marked
 //! for removal.
 
+use std::collections::BTreeSet;
+
 use swarm_api::id::{Id, IdBuf};
 use swarm_api::{FailureAction, RestartPolicy, Service, Task, TaskState, UpdateState, defaults};
 
@@ -52,7 +54,8 @@ pub(crate) fn reap_history(pass: &mut Pass<'_>, service: &Service) {
     for mut tasks in tasks_by_slot(pass, service.id()).into_values() {
         tasks.retain(|task| task.desired_state() < TaskState::Remove);
         let excess = tasks.len().saturating_sub(limit);
-        let attempts = counted_attempts(&tasks);
+        let mut attempts = counted_attempts(&tasks);
+        attempts.extend(last_rejections(&tasks));
 
         let terminated = tasks.iter().filter(|task| task.is_terminal() && !task.should_run());
         for task in terminated.take(excess) {
@@ -73,6 +76,24 @@ fn counted_attempts<'a>(tasks: &'a [&Task]) -> Vec<&'a Id<Task>> {
     let attempts = tasks.last().and_then(|newest| attempts_in_window(newest, tasks));
     let newest_first = attempts.unwrap_or_default().into_iter().rev();
     newest_first.take(MAX_HISTORY - 1).map(Task::id).collect()
+}
+
+/// Returns the last rejection by each node, while the last of a slot's `tasks` is looking for a node
+/// that accepts it. The scheduler would otherwise forget which nodes it has tried.
+fn last_rejections<'a>(tasks: &'a [&Task]) -> Vec<&'a Id<Task>> {
+    let Some(newest) = tasks.last().filter(|task| task.running_since.is_none()) else {
+        return Vec::new();
+    };
+
+    let mut node_ids = BTreeSet::new();
+    let mut ids = Vec::new();
+    for task in tasks.iter().rev().filter(|task| task.spec_version == newest.spec_version) {
+        if task.was_rejected_by_node() && ids.len() < MAX_HISTORY && node_ids.insert(&task.node_id)
+        {
+            ids.push(task.id());
+        }
+    }
+    ids
 }
 
 /// Returns the number of tasks to retain per slot. Restart attempts within a window are counted

@@ -14,7 +14,7 @@ use swarm_api::{Network, Node, NodeAvailability, Service, Task, TaskState, Volum
 use swarm_scheduler::{ClusterView, Decision, Outcome, TaskGroup, explain, schedule};
 use swarm_spec::volume::claim::{self, Claim};
 
-use super::{PendingTasks, apply_decision, predecessor, task_group};
+use super::{PendingTasks, apply_decision, predecessor, rejection, task_group};
 use crate::allocate::IpPools;
 use crate::pass::Pass;
 use crate::pass::wake::WakeupTime;
@@ -239,6 +239,13 @@ impl StatefulScheduler<'_> {
         }
 
         let directory = host_directory::holding(pass, service, task);
+        if directory.is_none()
+            && let Some(placement) =
+                self.leave_rejecting_node(pass, service, task, &group, &volumes)
+        {
+            return Some(placement);
+        }
+
         let outcome = match (find_site(pass, group.spec, &volumes), directory) {
             (Site::Anywhere, None) => self.schedule_task(pass, &group, ANY_NODE)?,
             (Site::Anywhere, Some(directory)) => {
@@ -256,6 +263,33 @@ impl StatefulScheduler<'_> {
             }
         };
         Some(Placement::without_move(outcome))
+    }
+
+    /// Plans the move of unused volumes whose node has rejected the task, to a node that has not.
+    fn leave_rejecting_node(
+        &mut self,
+        pass: &Pass<'_>,
+        service: &Service,
+        task: &Task,
+        group: &TaskGroup<'_>,
+        volumes: &[&Volume],
+    ) -> Option<Placement> {
+        if !rejection::has_rejected_unused(pass, task, volumes) {
+            return None;
+        }
+        let connected = VolumeGroup::connected_to(pass, volumes);
+        if connected.wait_reason(pass).is_some() {
+            return None;
+        }
+
+        let rejecting = rejection::rejecting_nodes(pass, task);
+        let mut fits = explain(self.cluster, group, pass.now);
+        fits.retain(|fit| !rejecting.contains(fit.node_id.as_str()));
+        let node_id = connected.destination(pass, service, &fits)?;
+
+        let outcome = self.schedule_on(pass, group, &node_id)?;
+        let cause = "the node has rejected its task".to_owned();
+        Some(Placement { outcome, required_move: Some(RequiredMove { volumes: connected, cause }) })
     }
 
     /// Selects a new node for the volumes and all that share tasks with them, and schedules there.

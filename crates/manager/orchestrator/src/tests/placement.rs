@@ -1,9 +1,10 @@
 //! Tests for scheduling and eviction.
 
 use swarm_api::id::Id;
-use swarm_api::{GenericResource, ResourceRequirements, Resources};
+use swarm_api::{GenericResource, ResourceRequirements, Resources, Volume, VolumeCondition};
 
 use super::*;
+use crate::simulate::volume::is_awaiting_volumes;
 
 pub(super) fn reserve_memory(spec: &mut ServiceSpec, memory_bytes: i64) {
     let reservations = Some(Resources { memory_bytes, ..Default::default() });
@@ -263,4 +264,45 @@ fn assigns_and_revokes_named_generic_resources() {
     set_gpus(&world, &["B", "C"]);
     world.converge();
     assert_eq!(assigned_gpus(&world), ["B", "C"]);
+}
+
+#[test]
+fn task_finds_the_only_node_that_accepts_it() {
+    for (history_limit, has_volume) in [(5, false), (1, false), (5, true)] {
+        let mut world = World::new(&["a", "b", "c"]);
+        world.edit::<Cluster>("cluster", |cluster| {
+            cluster.spec.as_mut().unwrap().task_history_limit = history_limit;
+        });
+        world.create_service("busy", 3, |s| {
+            task_template(s).placement.get_or_insert_default().constraints =
+                vec!["node.id==c".into()];
+        });
+        world.converge();
+        world.create_service("media", 1, |s| {
+            if has_volume {
+                with_volume(s);
+            }
+        });
+
+        for _ in 0..30 {
+            world.run_passes();
+            if let Some(volume) = world.store.view().by_name::<Volume>("data") {
+                world.edit::<Volume>(&volume.id, |v| v.set_condition(VolumeCondition::Present));
+            }
+            let view = world.store.view();
+            for task in world.active_tasks("media") {
+                let is_prepared = task.occupies_node() && !is_awaiting_volumes(&view, &task);
+                if is_prepared && task.node_id != "c" {
+                    world.report_state(&task.id, TaskState::Rejected);
+                }
+            }
+            world.run_agents();
+            world.now += 2 * SECOND;
+        }
+
+        let task = world.active_tasks("media").remove(0);
+        let case = format!("history {history_limit}, volume: {has_volume}");
+        assert_eq!((task.node_id.as_str(), task.state()), ("c", TaskState::Running), "{case}");
+        assert_eq!(task.restart_count, 2, "each node should be tried once: {case}");
+    }
 }
