@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 
 use swarm_api::id::IdBuf;
-use swarm_api::latency::BUCKET_COUNT;
+use swarm_api::latency::{BUCKET_COUNT, fine};
 use swarm_api::{HttpTraffic, Service};
 
 /// Limits that keep a compromised proxy from making the heartbeat too large, after which the node
 /// would be declared down.
 const MAX_ENTRIES: usize = 10_000;
+const MAX_FINE_ENTRIES: usize = 500;
 const MAX_ID_BYTES: usize = 64;
 
 /// Traffic that has not been reported, by service ID and version.
@@ -23,7 +24,7 @@ impl TrafficBuffer {
             total.active = 0;
         }
 
-        for mut traffic in collected {
+        for traffic in collected {
             if traffic.service_id.len() > MAX_ID_BYTES {
                 continue;
             }
@@ -31,18 +32,17 @@ impl TrafficBuffer {
             if self.0.len() >= MAX_ENTRIES && !self.0.contains_key(&key) {
                 continue;
             }
-            traffic.latency_buckets.truncate(BUCKET_COUNT);
 
             let total = self.0.entry(key).or_insert_with(|| without_counts(&traffic));
             total.requests = total.requests.saturating_add(traffic.requests);
             total.errors = total.errors.saturating_add(traffic.errors);
             total.active = total.active.saturating_add(traffic.active);
-
-            let bucket_count = total.latency_buckets.len().max(traffic.latency_buckets.len());
-            total.latency_buckets.resize(bucket_count, 0);
-            for (sum, count) in total.latency_buckets.iter_mut().zip(traffic.latency_buckets) {
-                *sum = sum.saturating_add(count);
-            }
+            add_buckets(&mut total.latency_buckets, &traffic.latency_buckets, BUCKET_COUNT);
+            add_buckets(
+                &mut total.fine_latency_buckets,
+                &traffic.fine_latency_buckets,
+                fine::BUCKET_COUNT,
+            );
         }
     }
 
@@ -50,15 +50,26 @@ impl TrafficBuffer {
     /// buffer until the next collection, so that a proxy that responds slowly does not appear idle.
     pub(super) fn take(&mut self) -> Vec<HttpTraffic> {
         let mut report = Vec::new();
-        for (key, total) in std::mem::take(&mut self.0) {
+        for (key, mut total) in std::mem::take(&mut self.0) {
             if total.active > 0 {
                 self.0.insert(key, HttpTraffic { active: total.active, ..without_counts(&total) });
+            }
+            if report.len() >= MAX_FINE_ENTRIES {
+                total.fine_latency_buckets.clear();
             }
             if total.active > 0 || total.requests > 0 {
                 report.push(total);
             }
         }
         report
+    }
+}
+
+/// Adds at most the first `limit` of `counts` to `sums`.
+fn add_buckets(sums: &mut Vec<u64>, counts: &[u64], limit: usize) {
+    sums.resize(sums.len().max(counts.len().min(limit)), 0);
+    for (sum, count) in sums.iter_mut().zip(counts) {
+        *sum = sum.saturating_add(*count);
     }
 }
 

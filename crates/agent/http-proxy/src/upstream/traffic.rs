@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use http::{HeaderMap, HeaderName, StatusCode};
-use swarm_api::{HttpTraffic, latency};
+use swarm_api::HttpTraffic;
+use swarm_api::latency::{self, fine};
 
 static GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 
@@ -20,12 +21,12 @@ pub struct Outcome {
 pub struct Counters {
     requests: u64,
     errors: u64,
-    latency: [u64; latency::BUCKET_COUNT],
+    latency: [u64; fine::BUCKET_COUNT],
 }
 
 impl Default for Counters {
     fn default() -> Self {
-        Self { requests: 0, errors: 0, latency: [0; latency::BUCKET_COUNT] }
+        Self { requests: 0, errors: 0, latency: [0; fine::BUCKET_COUNT] }
     }
 }
 
@@ -35,7 +36,7 @@ impl Counters {
         self.requests += 1;
         self.errors += u64::from(outcome.failed);
         if let Some(time) = outcome.latency {
-            self.latency[latency::bucket(time)] += 1;
+            self.latency[fine::bucket(time)] += 1;
         }
     }
 
@@ -49,8 +50,10 @@ impl Counters {
         report.requests += counts.requests;
         report.errors += counts.errors;
         report.latency_buckets.resize(latency::BUCKET_COUNT, 0);
-        for (total, count) in report.latency_buckets.iter_mut().zip(counts.latency) {
-            *total += count;
+        report.fine_latency_buckets.resize(fine::BUCKET_COUNT, 0);
+        for (index, count) in counts.latency.into_iter().enumerate() {
+            report.fine_latency_buckets[index] += count;
+            report.latency_buckets[fine::to_coarse(index)] += count;
         }
     }
 }

@@ -101,7 +101,7 @@ fn spec_values(service: &Service) -> Values {
 fn set_traffic(values: &mut Values, counts: &TrafficCounts, elapsed: Duration) {
     values.set(Column::Requests, counts.requests as f32 / elapsed.as_secs_f32());
     values.set(Column::Errors, counts.errors as f32 / elapsed.as_secs_f32());
-    if let Some(latency) = latency::quantile(&counts.latency_buckets, LATENCY_QUANTILE) {
+    if let Some(latency) = latency::fine::quantile(&counts.latency_buckets, LATENCY_QUANTILE) {
         values.set(Column::Latency, latency.as_secs_f32());
     }
 }

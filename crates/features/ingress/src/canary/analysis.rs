@@ -33,7 +33,7 @@ pub(super) fn summary(counts: &TrafficCounts) -> CanaryTraffic {
 }
 
 fn latency_quantile(counts: &TrafficCounts) -> Option<Duration> {
-    latency::quantile(&counts.latency_buckets, LATENCY_QUANTILE)
+    latency::fine::quantile(&counts.latency_buckets, LATENCY_QUANTILE)
 }
 
 fn error_rate(counts: &TrafficCounts) -> Rate {
@@ -42,7 +42,7 @@ fn error_rate(counts: &TrafficCounts) -> Rate {
 
 /// Returns the rate of the requests in the buckets after the one that contains `limit`.
 fn slow_rate(counts: &TrafficCounts, limit: Duration) -> Rate {
-    let slow = requests_from_bucket(counts, latency::bucket(limit) + 1);
+    let slow = requests_from_bucket(counts, latency::fine::bucket(limit) + 1);
     Rate { events: slow, trials: requests_from_bucket(counts, 0) }
 }
 

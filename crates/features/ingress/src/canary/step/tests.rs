@@ -38,7 +38,8 @@ impl Version {
         };
         sample.requests += 1;
         sample.errors += u64::from(random.uniform() < self.errors);
-        sample.latency_buckets[latency::bucket(Duration::from_secs_f64(millis / 1000.0))] += 1;
+        sample.latency_buckets[latency::fine::bucket(Duration::from_secs_f64(millis / 1000.0))] +=
+            1;
     }
 }
 
@@ -194,4 +195,22 @@ fn pass_requires_interval_and_full_share() {
         [None, Some(Pass), None]
     );
     assert_eq!(verdict(960, false), Some(InsufficientTraffic));
+}
+
+#[test]
+fn latency_tolerance_holds_at_every_latency() {
+    let constant = |millis: f64| {
+        let mut counts = TrafficCounts { requests: 5000, ..TrafficCounts::default() };
+        counts.latency_buckets[latency::fine::bucket(Duration::from_secs_f64(millis / 1000.0))] =
+            5000;
+        counts
+    };
+    for millis in (100..400).map(f64::from) {
+        for (factor, expected) in [(1.25, Pass), (1.5, Fail)] {
+            let counts =
+                VersionCounts { stable: constant(millis), canary: constant(millis * factor) };
+            let verdict = compare(&CanaryConfig::standard(), &[counts]).latency;
+            assert_eq!(verdict, expected, "{factor} times {millis} ms");
+        }
+    }
 }

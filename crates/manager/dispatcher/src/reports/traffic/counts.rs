@@ -1,7 +1,7 @@
 //! Cumulative request counts.
 
 use swarm_api::HttpTraffic;
-use swarm_api::latency::BUCKET_COUNT;
+use swarm_api::latency::fine::{self, BUCKET_COUNT};
 
 /// Requests of one or more versions of a service, summed over all nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -9,7 +9,7 @@ pub struct TrafficCounts {
     pub requests: u64,
     /// Requests that failed because of the task. At most `requests`.
     pub errors: u64,
-    /// See [`swarm_api::latency`]. The sum is at most `requests`.
+    /// See [`swarm_api::latency::fine`]. The sum is at most `requests`.
     pub latency_buckets: [u64; BUCKET_COUNT],
 }
 
@@ -30,9 +30,12 @@ impl TrafficCounts {
         let mut counts = Self { requests, errors: entry.errors.min(requests), ..Self::default() };
         // The buckets together must not contain more requests than were reported.
         let mut remaining = requests;
-        for (bucket, reported) in counts.latency_buckets.iter_mut().zip(&entry.latency_buckets) {
-            *bucket = remaining.min(*reported);
-            remaining -= *bucket;
+        let is_fine = !entry.fine_latency_buckets.is_empty();
+        let reported = if is_fine { &entry.fine_latency_buckets } else { &entry.latency_buckets };
+        for (index, count) in reported.iter().enumerate().take(BUCKET_COUNT) {
+            let count = remaining.min(*count);
+            counts.latency_buckets[if is_fine { index } else { fine::from_coarse(index) }] += count;
+            remaining -= count;
         }
         counts
     }
