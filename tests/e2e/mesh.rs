@@ -178,7 +178,7 @@ fn idle_timeout_resets_connections_and_options_are_validated() {
     });
     let output = cluster.shell("m1", "swarmctl service inspect --pretty db").ok();
     assert!(output.contains("source-hash") && output.contains("1s"), "{output}");
-    cluster.shell("m1", "swarmctl service update -q --idle-timeout 0s db").ok();
+    cluster.shell("m1", "swarmctl service update -d --idle-timeout 0s db").ok();
     let output = cluster.shell("m1", "swarmctl service inspect --pretty db").ok();
     assert!(!output.contains("Idle Timeout"), "{output}");
     let create = "swarmctl service create -d --name other";

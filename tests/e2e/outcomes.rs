@@ -1,5 +1,7 @@
 //! Deployments report their real outcome, and failing applications are explained.
 
+use std::collections::BTreeSet;
+use std::thread;
 use std::time::Duration;
 
 use support::{
@@ -65,6 +67,7 @@ fn deployments_and_applications_report_their_failures() {
         [
             release_must_listen_and_rollback_skips_failures,
             release_must_listen_on_internal_ports,
+            only_releases_that_work_serve_requests,
             release_must_serve_the_requests_of_its_routes,
             followed_stack_uses_a_private_registry_and_reports_a_failed_commit,
             doctor_names_each_fault_once,
@@ -101,14 +104,14 @@ fn release_must_listen_and_rollback_skips_failures(f: &Fixture) {
     assert!(f.ctl("doctor shop").ok().starts_with("shop: healthy\nnot checked: nodes, network"));
     f.ctl("stack rm shop").ok();
 
-    // As in Docker, a first deployment need not listen.
-    let created = f.ctl(
-        "service create -q --name idle -p 53/udp --update-monitor 0s --stop-signal KILL \
-         busybox sleep 9d",
-    );
-    let closed = "idle.1 does not listen on its published port 53/udp";
-    assert!(created.stderr.contains(closed), "{}", created.stderr);
-    created.ok();
+    // A first deployment that does not listen fails, and its task keeps running.
+    let create = "service create -q --name idle -p 53 --update-monitor 0s \
+                  --update-ready-timeout 1s --stop-signal KILL busybox sleep 9d";
+    let error = f.ctl(create).failure();
+    assert!(error.contains("idle.1 does not listen on its published port 53"), "{error}");
+    assert!(error.contains("set the container label swarm.ready-ports=none"), "{error}");
+    assert_eq!(f.cluster.running_tasks("m1", "idle").len(), 1);
+    f.ctl("service update -q --container-label-add swarm.ready-ports=none idle").ok();
 
     // The closed port of the restored task is not the cause of a rollback.
     let crash = "service update -q --update-failure-action rollback --update-monitor 5s \
@@ -166,7 +169,7 @@ fn release_must_listen_on_internal_ports(f: &Fixture) {
     f.ctl("stack rm db").ok();
 }
 
-/// Seven applications, whose version is `$V`. Version 2 of `deaf` and `error` is broken.
+/// Applications whose version is `$V`. Version 2 of `half`, `deaf` and `error` is broken.
 const APPLICATIONS: &str = r#"
 x-task: &task
   image: busybox
@@ -186,10 +189,15 @@ services:
     <<: *task
     command: [sh, -c, '[ $$V = 1 ] || sleep 10; exec httpd -f -p 80']
     ports: ['80']
-  calls:
+  unused:
+    <<: *task
+    command: httpd -f -p 80
+    ports: ['80', '3000']
+  half:
     <<: *task
     command: [sh, -c, '[ $$V = 2 ] || httpd -p 3000; exec httpd -f -p 80']
     ports: ['80', '3000']
+    deploy: *rollback
   leader:
     <<: *task
     command: [sh, -c, '[ $$V = 2 ] || exec httpd -f -p 80; exec sleep 9d']
@@ -217,15 +225,18 @@ services:
 #[ignore = "needs root"]
 fn only_working_releases_complete() {
     let f = Fixture::new();
-    let deploy = |version: &str| f.deploy("apps", "-q", &APPLICATIONS.replace("VERSION", version));
     let wait_for_site = || {
         eventually("the site answers", || fetch(&f.cluster.address("m1"), 80, "error.test/"));
     };
-    deploy("1").ok();
+    // The short ready timeouts are for version 2. Under load, a first start can take longer.
+    let first = APPLICATIONS.replace("VERSION", "1").replace("timeout: 2s", "timeout: 1m");
+    f.deploy("apps", "-q", &first).ok();
 
-    let Outcome { code, stderr: error, .. } = deploy("2");
+    let Outcome { code, stderr: error, .. } =
+        f.deploy("apps", "-q", &APPLICATIONS.replace("VERSION", "2"));
     assert_eq!(code, Some(1), "{error}");
     for expected in [
+        "apps_half.1 is not ready: it does not listen on its published port 3000",
         "apps_deaf.1 is not ready: it does not listen on port 80",
         "apps_error.1 is not ready: GET error.test/ returned status 500",
         "| responding with 500",
@@ -236,7 +247,8 @@ fn only_working_releases_complete() {
     for (name, expected) in [
         ("plain", "completed"),
         ("slow", "completed"),
-        ("calls", "completed"),
+        ("unused", "completed"),
+        ("half", "rollback_completed"),
         ("leader", "completed"),
         ("worker", "completed"),
         ("deaf", "rollback_completed"),
@@ -310,6 +322,83 @@ fn release_must_serve_the_requests_of_its_routes(f: &Fixture) {
         });
     });
     f.ctl("stack rm api").ok();
+}
+
+/// Returns a Compose file whose site responds with `status` and its `version`, once `migration` has
+/// succeeded.
+fn migrated(version: u32, migration: &str, status: u16) -> String {
+    format!(
+        r#"services:
+  migrate:
+    image: busybox
+    command: [sh, -c, '{migration}']
+    environment: {{V: "{version}"}}
+    restart: "no"
+    stop_signal: KILL
+  web:
+    image: busybox
+    command: [nc, -ll, -p, "80", -e, sh, -c, 'while read -r line && [ $${{#line}} -gt 1 ]; do :; done;
+      printf "HTTP/1.1 {status} X\r\nConnection: close\r\nContent-Length: 1\r\n\r\n{version}"']
+    stop_signal: KILL
+    x-http: http://notes.test
+    depends_on: {{migrate: {{condition: service_completed_successfully}}}}
+    deploy:
+      update_config: {{order: start-first, failure_action: rollback, monitor: 1s, x-ready-timeout: 5s}}
+      rollback_config: {{order: start-first, monitor: 0s}}
+"#
+    )
+}
+
+fn only_releases_that_work_serve_requests(f: &Fixture) {
+    let deploy = |version, migration: &str, status| {
+        f.deploy("notes", "-q", &migrated(version, migration, status))
+    };
+    let history = || f.ctl("stack history --format '{{.Revision}} {{.Result}}' notes").ok();
+    let address = f.cluster.address("m1");
+    let visit = || fetch(&address, 80, "notes.test/");
+
+    deploy(1, "true", 200).ok();
+    assert_eq!(eventually("the site answers", visit), "1");
+
+    let releases = || {
+        // A retry runs the migration again.
+        let mut runs = BTreeSet::new();
+        for _ in 0..2 {
+            let failed = deploy(2, "echo no such table; exit 1", 200);
+            assert!(failed.code == Some(1) && failed.stderr.contains("job failed"), "{failed:?}");
+            assert!(runs.insert(f.ctl("service ps -q notes_migrate").ok()));
+        }
+
+        let error = deploy(3, "true", 500).failure();
+        assert!(error.contains("rolled back") && error.contains("status 500"), "{error}");
+
+        thread::scope(|scope| {
+            let first = scope.spawn(|| deploy(4, "sleep 1000", 200));
+            eventually("the first person has deployed", || {
+                let history = history();
+                if history.starts_with("5 deploying") { Ok(()) } else { Err(history) }
+            });
+            deploy(5, "true", 200).ok();
+
+            let error = first.join().unwrap().failure();
+            assert!(error.contains("revision 5 was superseded by revision 6"), "{error}");
+        });
+    };
+
+    let mut responses = BTreeSet::new();
+    thread::scope(|scope| {
+        let releasing = scope.spawn(releases);
+        while !releasing.is_finished() {
+            responses.insert(visit());
+            thread::sleep(Duration::from_millis(50));
+        }
+    });
+    responses.insert(visit());
+
+    assert_eq!(responses, BTreeSet::from([Ok("1".to_owned()), Ok("5".to_owned())]));
+    let expected = "6 succeeded\n5 superseded\n4 rolled back\n3 failed\n2 failed\n1 succeeded";
+    assert_eq!(history(), expected);
+    f.ctl("stack rm notes").ok();
 }
 
 fn followed_stack_uses_a_private_registry_and_reports_a_failed_commit(f: &Fixture) {

@@ -122,7 +122,8 @@ fn failed_update_rolls_back_when_configured(cluster: &Cluster) {
 }
 
 fn invalid_image_or_command_keeps_old_task_running(cluster: &Cluster) {
-    let port = "--publish mode=host,published=8066,target=80";
+    let port =
+        "--publish mode=host,published=8066,target=80 --container-label swarm.ready-ports=none";
     create_journal_service(cluster, port);
     cluster.wait_running("m1", "web", 1);
     let before = cluster.service_containers("web")[0].task.clone();

@@ -25,7 +25,8 @@ fn count_uses(stored: &Object) -> usize {
             count_limits(migration.services.iter().flat_map(|service| &service.spec))
         }
         Some(object::Object::Cluster(cluster)) => {
-            count_limits(cluster.registries.values().flat_map(|registry| &registry.spec))
+            let registries = cluster.keys.iter().flat_map(|keys| keys.registries.values());
+            count_limits(registries.flat_map(|registry| &registry.spec))
         }
         _ => 0,
     }

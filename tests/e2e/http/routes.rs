@@ -98,9 +98,9 @@ fn routes_are_managed_by_every_role() {
     );
 
     let tasks = fixture.cluster.running_tasks("m1", "shop_web");
-    // With HTTP/1.1, the node would request the wrong route, and the update would fail.
+    // With HTTP/1.1, the node would request the wrong route, and the update would pause.
     let add = "--route-add http://new.test:8080 --route-add http://wrong.test:81,protocol=h2c";
-    fixture.ctl(&format!("--context operator {update} {add}")).ok();
+    fixture.ctl(&format!("--context operator {update} -d {add}")).ok();
     fixture.wait_response("new.test/", "first");
     let report = fixture.ctl("doctor").stdout;
     assert!(report.contains("listen on port 81 ") && !report.contains("port 8080"), "{report}");

@@ -111,23 +111,10 @@ impl<'a> Converter<'a> {
         &mut self,
         service: &View<'a>,
         deploy: &View<'a>,
-        is_job: bool,
     ) -> Option<RestartPolicy> {
         let short_form = service.get("restart");
         let Some(view) = deploy.get("restart_policy") else {
-            let view = short_form?;
-            if view.node.scalar() == Some("no") {
-                if is_job {
-                    let condition = RestartCondition::None.into();
-                    return Some(RestartPolicy { condition, ..RestartPolicy::default() });
-                }
-
-                let message = "\"no\" does not set a restart policy in a cluster, so tasks are \
-                               still restarted: to run them once, set \
-                               deploy.restart_policy.condition: none";
-                self.report.warn(&view.node.position, &view.path, message);
-            }
-            return self.report.ok_or_record(parse_restart(&view)).flatten();
+            return self.report.ok_or_record(parse_restart(&short_form?));
         };
 
         if let Some(short_form) = short_form {
@@ -204,8 +191,9 @@ fn parse_ratio(view: &View<'_>) -> Result<f32, Diagnostic> {
     ratio.ok_or_else(|| view.error(format!("must be a number from 0 to 1, not \"{text}\"")))
 }
 
-/// Converts a `restart` value to a restart policy. Returns `None` for `no`.
-pub fn parse_restart(view: &View<'_>) -> Result<Option<RestartPolicy>, Diagnostic> {
+/// Converts a `restart` value to a restart policy. Docker Swarm ignores `no`, and would repeat a
+/// migration forever.
+pub fn parse_restart(view: &View<'_>) -> Result<RestartPolicy, Diagnostic> {
     let text = view.str()?;
     let (policy, count) = match text.split_once(':') {
         Some((policy, count)) => (policy, Some(count)),
@@ -218,7 +206,7 @@ pub fn parse_restart(view: &View<'_>) -> Result<Option<RestartPolicy>, Diagnosti
     };
 
     let condition = match (policy, count) {
-        ("no", None) => return Ok(None),
+        ("no", None) => RestartCondition::None,
         ("always" | "unless-stopped", None) => RestartCondition::Any,
         ("on-failure", _) => RestartCondition::OnFailure,
         _ => return Err(invalid()),
@@ -228,7 +216,7 @@ pub fn parse_restart(view: &View<'_>) -> Result<Option<RestartPolicy>, Diagnosti
         Some(count) => count.parse().map_err(|_| invalid())?,
         None => 0,
     };
-    Ok(Some(RestartPolicy { condition: condition.into(), max_attempts, ..Default::default() }))
+    Ok(RestartPolicy { condition: condition.into(), max_attempts, ..Default::default() })
 }
 
 fn parse_constraint(view: &View<'_>) -> Result<String, Diagnostic> {

@@ -80,6 +80,7 @@ impl<'a> Converter<'a> {
             timezone: report.field_or_default(&view, "timezone", View::string),
             concurrency: concurrency.unwrap_or(Concurrency::Forbid).into(),
             history_limit: report.field_or_default(&view, "history", View::integer),
+            timeout: report.parse_field(&view, "timeout", View::duration),
         })
     }
 

@@ -64,14 +64,6 @@ impl<'a> Converter<'a> {
         self.mode(view, deploy, default_to_job)
     }
 
-    /// Returns whether the service is a job, without reporting an invalid mode.
-    fn runs_as_job(&self, entry: &Entry, deploy: &View<'a>) -> bool {
-        match deploy.get("mode") {
-            Some(mode) => mode.node.scalar().is_some_and(|mode| mode.ends_with("-job")),
-            None => self.defaults_to_job(entry, deploy),
-        }
-    }
-
     fn defaults_to_job(&self, entry: &Entry, deploy: &View<'a>) -> bool {
         deploy.get("x-schedule").is_some() || self.must_complete_services.contains(&entry.key)
     }
@@ -137,7 +129,7 @@ impl<'a> Converter<'a> {
         let mut task = TaskSpec {
             container: Some(self.container(view)),
             resources: self.resources(view, deploy),
-            restart: self.restart_policy(view, deploy, self.runs_as_job(entry, deploy)),
+            restart: self.restart_policy(view, deploy),
             placement: self.placement(view, deploy),
             log_driver: self.logging(view),
             networks: self.attachments(entry, view),

@@ -115,6 +115,10 @@ pub const DEPLOY_KEYS: &[Key] = &[
         "number of finished runs to retain",
     ),
     supported_with_note(
+        "services.*.deploy.x-schedule.timeout",
+        "time after which a run is stopped and fails; no limit by default",
+    ),
+    supported_with_note(
         "services.*.deploy.x-singleton",
         "runs at most one instance at a time, even during a network partition",
     ),

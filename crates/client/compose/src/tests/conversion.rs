@@ -289,12 +289,12 @@ fn as_strings(values: Vec<&str>) -> Vec<String> {
     values.into_iter().map(str::to_owned).collect()
 }
 
-/// `restart: "no"` is from the Compose conformance suite.
 #[test]
-fn restart_mapping_matches_docker() {
+fn restart_sets_the_restart_policy() {
     for (lines, expected) in [
         ("", None),
-        ("restart: 'no'", None),
+        ("restart: 'no'", Some((RestartCondition::None, 0))),
+        ("restart: no", Some((RestartCondition::None, 0))),
         ("restart: always", Some((RestartCondition::Any, 0))),
         ("restart: unless-stopped", Some((RestartCondition::Any, 0))),
         ("restart: on-failure", Some((RestartCondition::OnFailure, 0))),
@@ -308,8 +308,6 @@ fn restart_mapping_matches_docker() {
         let policy = service_spec(lines).task.unwrap().restart;
         assert_eq!(policy.map(|p| (p.condition(), p.max_attempts)), expected, "{lines}");
     }
-    let warnings = load_text(&compose_file_with("restart: no")).unwrap().warnings;
-    assert!(warnings[0].contains("deploy.restart_policy.condition: none"), "{warnings:?}");
 }
 
 #[test]
@@ -421,10 +419,13 @@ fn converts_deploy_extension_keys() {
     assert!(matches!(nightly.mode, Some(Mode::ReplicatedJob(_))), "{:?}", nightly.mode);
     let cron = "30 2 * * *".to_owned();
     assert_eq!(nightly.schedule, Some(Schedule { cron: cron.clone(), ..Schedule::default() }));
-    let long = "x-schedule: {cron: 30 2 * * *, timezone: UTC, concurrency: replace, history: 3}";
+    let long = "x-schedule: {cron: 30 2 * * *, timezone: UTC, concurrency: replace, history: 3, \
+                timeout: 1m}";
     let schedule = load_deploy_section(long).unwrap().schedule.unwrap();
     let concurrency = Concurrency::Replace.into();
-    let expected = Schedule { cron, timezone: "UTC".into(), concurrency, history_limit: 3 };
+    let timeout = Some(swarm_api::time::to_proto(std::time::Duration::from_secs(60)));
+    let expected =
+        Schedule { cron, timezone: "UTC".into(), concurrency, history_limit: 3, timeout };
     assert_eq!(schedule, expected);
     let scaled =
         load_deploy_section("x-autoscale: {min: 2, max: 10, cpu: 70%, cooldown: 30s}").unwrap();

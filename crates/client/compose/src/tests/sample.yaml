@@ -116,7 +116,7 @@ services:
   nightly:
     image: i
     deploy:
-      x-schedule: {cron: 1 2 * * *, timezone: Europe/Berlin, concurrency: allow, history: 3}
+      x-schedule: {cron: 1 2 * * *, timezone: Europe/Berlin, concurrency: allow, history: 3, timeout: 1h}
       x-singleton: true
       x-priority: 4
       x-docker-socket: read-only

@@ -227,7 +227,6 @@ impl CreateFlags {
         let mut spec = self.to_spec()?;
         let image = image::image_mut(&mut spec).clone();
         let pinned = self.shared.no_resolve_image || image::pin(client, &mut spec).await?;
-        let name = spec.annotations.clone().unwrap_or_default().name;
 
         let registry_auth = if self.shared.with_registry_auth {
             registry_auth::auth_for_service(&spec).await?

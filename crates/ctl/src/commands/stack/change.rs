@@ -39,6 +39,11 @@ impl ChangeFlags {
             StackChange::Rollback(_) => None,
         };
 
+        let stack = match &change {
+            StackChange::Deploy(_) => deployed_stack.clone().unwrap_or_default(),
+            StackChange::Rollback(request) => request.stack.clone(),
+        };
+
         let (text, result) = submit(client, change, self.dry_run).await?;
         output::multiline(&text)?;
         print_warnings(&result.warnings);
@@ -52,7 +57,7 @@ impl ChangeFlags {
             target.deployed_stack.clone_from(&deployed_stack);
         }
         let options = self.timeout.to_wait_options(self.quiet).confirm_by_name();
-        progress::wait(client, targets, options).await
+        progress::wait_for_stack(client, &stack, result.revision, targets, options).await
     }
 }
 

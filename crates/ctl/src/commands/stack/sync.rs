@@ -120,7 +120,7 @@ impl WaitFlags {
             return Ok(());
         }
         let options = self.timeout.to_wait_options(self.quiet).confirm_by_name();
-        progress::wait(client, targets, options).await
+        progress::wait_for_stack(client, stack, status.applied_revision, targets, options).await
     }
 
     async fn wait_with_timeout(

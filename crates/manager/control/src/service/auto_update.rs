@@ -34,7 +34,7 @@ pub fn update_image(
 
     set_image(&mut spec, image, platforms);
     context.admission().pin(&mut spec);
-    let mut service = apply_spec(service, spec, now)?;
+    let mut service = apply_spec(view, service, spec, now)?;
 
     // If an operator selected the image, the limits on where it is fetched from also apply to the
     // new one.

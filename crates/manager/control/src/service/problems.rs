@@ -337,17 +337,25 @@ const EARLIER_JOB_RUN_FAILED: Kind = Kind::new(
 )
 .notifies(EventType::JobFailed);
 
-/// Reports each failed run in the history of a job.
+const JOB_RUN_BLOCKING: Kind = Kind::new(
+    "job-run-blocking",
+    Severity::Warning,
+    "A run of a scheduled job is still active, and later runs have been skipped.",
+);
+
+/// Reports each failed run in the history of a job, and a run that blocks later ones.
 pub struct JobRuns;
 
 impl Check<View> for JobRuns {
     fn kinds(&self) -> &'static [Kind] {
-        &[JOB_FAILED, EARLIER_JOB_RUN_FAILED]
+        &[JOB_FAILED, EARLIER_JOB_RUN_FAILED, JOB_RUN_BLOCKING]
     }
 
     fn check(&self, view: &View, _now: UnixTime, report: &mut Report) {
         // The user who runs a one-off command sees its result.
         for service in view.all::<Service>().filter(|service| !service.is_one_off()) {
+            check_blocking_run(view, service, report);
+
             let Some(status) = &service.job_status else { continue };
             for run in status.runs.iter().filter(|run| run.state() == RunState::Failed) {
                 let is_last = status.runs.last() == Some(run);
@@ -371,7 +379,7 @@ impl Check<View> for JobRuns {
 const DEPLOY_FAILED: Kind = Kind::new(
     "deploy-failed",
     Severity::Event,
-    "The update of a service was paused, or its tasks kept failing or found no node.",
+    "The update of a service was paused, or its tasks kept failing, found no node or did not answer.",
 )
 .notifies(EventType::DeployFailed);
 const SERVICE_ROLLED_BACK: Kind =
@@ -424,6 +432,7 @@ fn deploy_failure(view: &View, service: &Service, now: UnixTime) -> Option<Strin
     let may_have_failed = has_ended_task
         || service.is_update_paused()
         || service.request_failure().is_some()
+        || crate::status::find_unanswered(view, service).is_some()
         || outcome::unplaced_task(view, service, now).is_some();
     if !may_have_failed {
         return None;
@@ -437,6 +446,24 @@ fn deploy_failure(view: &View, service: &Service, now: UnixTime) -> Option<Strin
     // A later crash loop needs a notification too, but the release is not to blame.
     let is_incident = has_version_worked(view, service, now);
     Some(if is_incident { outcome::describe_incident(&outcome.reason) } else { outcome.reason })
+}
+
+fn check_blocking_run(view: &View, service: &Service, report: &mut Report) {
+    let active = service.latest_run().filter(|run| run.state() == RunState::Active);
+    let Some(run) = active.filter(|run| run.skipped > 0) else { return };
+
+    let cause = format!("run {} is still active (skipped runs: {})", run.iteration, run.skipped);
+    let remedy = format!(
+        "to replace the run, run 'swarmctl service restart {}'; to limit each run, set --run-timeout \
+         or x-schedule.timeout",
+        service.name()
+    );
+    let mut tasks = view.tasks_by_service(service.id());
+    let task = tasks.find(|task| service.is_current_task(task) && task.occupies_node());
+    report
+        .add(&JOB_RUN_BLOCKING, Object::of(service), cause, remedy)
+        .log_of(task.map_or("", |task| &task.id))
+        .caused_by(&CRASH_LOOP, &service.id);
 }
 
 fn remedy(service: &Service) -> String {

@@ -14,6 +14,7 @@ use crate::service::causes::{FAULTS, REQUESTS_FAILING};
 use crate::service::problems::{
     CRASH_LOOP, JOB_FAILED, SERVICE_DEGRADED, UPDATE_PAUSED, UPDATE_PENDING, remedy_for,
 };
+use crate::service::symptoms::{PORT_CLOSED, ROUTE_UNANSWERED};
 
 pub const REVISION_FAILED: Kind = Kind::new(
     "revision-failed",
@@ -55,7 +56,15 @@ fn check_latest_revision(view: &View, stack: &Stack, report: &mut Report) {
         .since(failed.finished_at)
         .log_of(&failed.task_id)
         .redacted(summary);
-    for kind in [CRASH_LOOP, JOB_FAILED, SERVICE_DEGRADED, UPDATE_PAUSED, UPDATE_PENDING] {
+    for kind in [
+        CRASH_LOOP,
+        JOB_FAILED,
+        PORT_CLOSED,
+        ROUTE_UNANSWERED,
+        SERVICE_DEGRADED,
+        UPDATE_PAUSED,
+        UPDATE_PENDING,
+    ] {
         entry = entry.caused_by(&kind, &failed.service_id);
     }
 

@@ -18,6 +18,7 @@ use super::site::{move_cause, waiting_message};
 use super::{hostname, unavailable_reason};
 use crate::pass::Pass;
 use crate::pass::cache::PassCache;
+use crate::schedule::rejection::has_rejected_unused;
 use crate::slot::bound_copy::{bound_volumes, is_live, uses_staged_copy};
 use crate::slot::up_to_date::effective_spec;
 
@@ -221,4 +222,5 @@ fn needs_move(pass: &Pass<'_>, task: &Task) -> bool {
 
     let bound: Vec<&Volume> = bound_volumes(pass, task).collect();
     spec.is_some_and(|spec| move_cause(pass, spec, &bound).is_some())
+        || has_rejected_unused(pass, task, &bound)
 }
