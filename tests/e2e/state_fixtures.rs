@@ -94,6 +94,11 @@ fn count_objects(view: &View, kind: Kind) -> usize {
         Kind::NotificationTarget => view.count::<NotificationTarget>(),
         Kind::Certificate => view.count::<Certificate>(),
         Kind::StackMigration => view.count::<swarm_api::StackMigration>(),
+        Kind::StoredClient => view.count::<swarm_api::StoredClient>(),
+        Kind::StoredSession => view.count::<swarm_api::StoredSession>(),
+        Kind::StoredProvider => view.count::<swarm_api::StoredProvider>(),
+        Kind::UsedToken => view.count::<swarm_api::UsedToken>(),
+        Kind::Person => view.count::<swarm_api::Person>(),
     }
 }
 

@@ -37,6 +37,7 @@ fn main() -> Result<(), Box<dyn Error>> {
                 "ClusterKeys",
                 "SignInKeys",
                 "UserCredential",
+                "SecondFactor",
                 "IdentityProvider",
                 "TunnelSecret",
                 "AgeKey",

@@ -9,7 +9,8 @@ use crate::version::MinorVersion;
 
 /// The gates of this release. A test compares the schema with that of the last release, and fails
 /// for each new stored field that has neither a gate nor an exemption.
-pub const GATES: &[Gate] = &[crate::replica_data::GATE, crate::schedule::GATE];
+pub const GATES: &[Gate] =
+    &[crate::replica_data::GATE, crate::schedule::GATE, crate::sign_in::GATE];
 
 /// A feature that older versions do not support.
 pub struct Gate {

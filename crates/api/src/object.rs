@@ -10,8 +10,8 @@ mod task;
 
 use crate::generated::{
     Annotations, AuditBatch, Certificate, Cluster, Config, Kind, Meta, Network, Node,
-    NotificationTarget, Object, Secret, Service, Stack, StackManifest, StackMigration, Task,
-    Volume, object,
+    NotificationTarget, Object, Person, Secret, Service, Stack, StackManifest, StackMigration,
+    StoredClient, StoredProvider, StoredSession, Task, UsedToken, Volume, object,
 };
 use crate::id::Id;
 
@@ -159,6 +159,11 @@ impl_stored!(Certificate, Certificate, "certificate", Certificate, |c| c.annotat
 impl_stored!(StackMigration, StackMigration, "stack migration", StackMigration, |m| m
     .annotations
     .as_ref());
+impl_stored!(StoredClient, StoredClient, "client", StoredClient, |_| None);
+impl_stored!(StoredSession, StoredSession, "session", StoredSession, |_| None);
+impl_stored!(StoredProvider, StoredProvider, "identity provider", StoredProvider, |_| None);
+impl_stored!(UsedToken, UsedToken, "ID token", UsedToken, |_| None);
+impl_stored!(Person, Person, "person", Person, |_| None);
 impl_stored!(Cluster, Cluster, "cluster", Cluster, |c| c.spec.as_ref()?.annotations.as_ref());
 
 #[cfg(test)]

@@ -7,8 +7,8 @@ use crate::generated::{
     AcmeOrder, AgeKey, BackupCredentials, CertificateAssignment, CertificateKeys,
     ChallengeAssignment, ClusterKeys, ConfigAssignment, ConfigSpec, HttpBasicAuth,
     IdentityProvider, IssuedCertificate, JoinTokens, LogExport, MigratedService, RegistryAuth,
-    RegistryState, RootCa, RootRotation, SecretAssignment, SecretSpec, SignInKeys, StackVariables,
-    TunnelSecret, UserCredential, VariableChanges, WebhookEndpoint,
+    RegistryState, RootCa, RootRotation, SecondFactor, SecretAssignment, SecretSpec, SignInKeys,
+    StackVariables, TunnelSecret, UserCredential, VariableChanges, WebhookEndpoint,
 };
 
 /// Replaces a value that may contain credentials in a response.
@@ -109,7 +109,7 @@ macro_rules! impl_opaque_debug {
     };
 }
 
-impl_opaque_debug!(SignInKeys, UserCredential, IdentityProvider);
+impl_opaque_debug!(SignInKeys, UserCredential, SecondFactor, IdentityProvider);
 
 impl Debug for JoinTokens {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {

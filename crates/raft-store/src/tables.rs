@@ -1,5 +1,6 @@
 //! Replicated state as typed in-memory tables, and the deterministic operations that modify them.
 
+pub(crate) mod accounts;
 pub(crate) mod apply;
 pub(crate) mod batch;
 pub(crate) mod change;

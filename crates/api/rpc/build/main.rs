@@ -40,6 +40,7 @@ fn main() -> Result<(), Box<dyn Error>> {
                 "KeyFile",
                 "InvitationResponse",
                 "SignInRequest",
+                "SignInResponse",
                 "UpdateSecretDataRequest",
                 "UpdateConfigDataRequest",
                 "EnableAcmeRequest",

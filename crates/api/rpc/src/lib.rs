@@ -8,6 +8,7 @@ mod error_reason;
 mod grpc;
 mod log_message;
 mod node_info;
+mod person;
 mod redact;
 mod shared_changes;
 mod stack_part_name;

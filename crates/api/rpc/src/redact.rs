@@ -9,7 +9,7 @@ use swarm_api::impl_opaque_debug;
 use crate::{
     EnableAcmeRequest, EngineChunk, GetRecoveryKeyResponse, GetUnlockKeyResponse,
     InvitationResponse, IssueCertificateRequest, JoinRequest, KeyFile, RotateRootCaRequest,
-    SetDnsProviderRequest, SignInRequest, UnlockRequest, UpdateClusterRequest,
+    SetDnsProviderRequest, SignInRequest, SignInResponse, UnlockRequest, UpdateClusterRequest,
     UpdateConfigDataRequest, UpdateSecretDataRequest, VolumeChunk,
 };
 
@@ -59,6 +59,7 @@ impl_opaque_debug!(
     KeyFile,
     InvitationResponse,
     SignInRequest,
+    SignInResponse,
     UpdateSecretDataRequest,
     UpdateConfigDataRequest,
     EnableAcmeRequest,

@@ -143,8 +143,7 @@ fn find_client(view: &View, client_id: &str) -> Result<ApiClient, Status> {
             .ok_or_else(|| Status::permission_denied(format!("stack {stack} is not followed")));
     }
 
-    let clients = view.cluster().map_or(&[][..], |cluster| &cluster.api_clients);
-    let client = clients.iter().find(|client| client.id == client_id).cloned();
+    let client = view.client(client_id).cloned();
     client.ok_or_else(|| Status::permission_denied("this client was removed from the swarm"))
 }
 

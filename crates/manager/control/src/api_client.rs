@@ -1,17 +1,20 @@
 //! API clients: remote users and applications. The cluster's client list is authoritative: every
 //! node immediately rejects a removed client, even if its certificate is still valid.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
 use swarm_access::error::ApiError;
 use swarm_api::time::{UnixTime, timestamp, to_std};
 use swarm_ca::pem_digest;
 use swarm_identity::ca::{Signer, issuing_digest, trusted_roots};
-use swarm_raft_store::Transaction;
+use swarm_raft_store::{Transaction, View};
 use swarm_rpc::prelude::*;
 
 use crate::context::{ControlContext, stored_cluster};
-use crate::{policy, sign_in};
+use crate::operator::ownership::has_members;
+use crate::policy;
+use crate::sign_in::people;
 
 /// Maximum number of clients, users and identity providers. The full list is sent to every node.
 const MAX_CLIENTS: usize = 256;
@@ -49,10 +52,20 @@ pub async fn create(
         None => context.write(|tx| reissue_certificate(tx, &id, &request, validity, now)).await?,
     };
 
-    let view = context.store.view();
-    let notes = request.stacks.iter().filter_map(|stack| policy::handlers::describe(&view, stack));
-    response.notes = notes.collect();
+    response.notes = describe_stacks(&context.store.view(), &request.stacks);
     Ok(response)
+}
+
+/// Describes the stacks of a new operator. A stack that does not exist may be a typing error.
+pub(crate) fn describe_stacks(view: &View, stacks: &[String]) -> Vec<String> {
+    let mut notes = Vec::new();
+    for stack in stacks {
+        notes.extend(policy::handlers::describe(view, stack));
+        if !has_members(view, stack) {
+            notes.push(format!("Stack {stack} does not exist yet. Its operators can create it."));
+        }
+    }
+    notes
 }
 
 /// Checks that exactly the operators have stacks, and that only they have permissions.
@@ -107,33 +120,21 @@ pub(crate) fn insert(
     allow: &[String],
     now: SystemTime,
 ) -> Result<(), ApiError> {
-    let mut cluster = stored_cluster(tx.view())?.clone();
-
     // The name of an expired client can be reused.
-    cluster.api_clients.retain(|existing| {
-        let is_replaced = existing.name == client.name && is_expired(existing, now);
-        !is_replaced
-    });
-    if let Some(existing) = cluster.api_clients.iter().find(|other| other.name == client.name) {
-        let noun = match existing.kind() {
-            ClientKind::Certificate | ClientKind::Session => "client",
-            ClientKind::User => "user",
-            ClientKind::Provider => "identity provider",
-        };
-        let message = format!("{noun} {} already exists: remove it first", client.name);
+    tx.retain_clients(|existing| existing.name != client.name || !is_expired(existing, now))?;
+    if let Some(existing) = tx.view().clients().find(|other| other.name == client.name) {
+        let message = format!("{} {} already exists: remove it first", noun(existing), client.name);
         return Err(ApiError::AlreadyExists(message));
     }
 
-    let lasting = cluster.api_clients.iter().filter(|other| other.kind() != ClientKind::Session);
-    if lasting.count() >= MAX_CLIENTS {
+    let lasting = tx.view().clients().filter(|other| other.kind() != ClientKind::Session).count();
+    if lasting >= MAX_CLIENTS {
         return Err(ApiError::Conflict(format!(
             "the swarm has reached the limit of {MAX_CLIENTS} clients: remove unused clients"
         )));
     }
 
-    cluster.api_clients.push(client.clone());
-    tx.update(cluster)?;
-
+    tx.put_client(client.clone())?;
     for stack in &client.stacks {
         policy::change::assign_operator(tx, stack, allow)?;
     }
@@ -148,16 +149,14 @@ fn reissue_certificate(
     validity: Duration,
     now: SystemTime,
 ) -> Result<CreateApiClientResponse, ApiError> {
-    let mut cluster = stored_cluster(tx.view())?.clone();
-    let response = issue_certificate(&cluster, id, request, validity, now)?;
-
-    let Some(existing) = cluster.api_clients.iter_mut().find(|client| client.id == id) else {
+    if tx.view().client(id).is_none() {
         let message = format!("client {} was removed concurrently", request.name);
         return Err(ApiError::NotFound(message));
-    };
-    *existing = response.client.clone().unwrap_or_default();
-    policy::change::update_clients(&mut cluster);
-    tx.update(cluster)?;
+    }
+
+    let response = issue_certificate(stored_cluster(tx.view())?, id, request, validity, now)?;
+    tx.put_client(response.client.clone().unwrap_or_default())?;
+    policy::change::update_clients(tx)?;
     Ok(response)
 }
 
@@ -217,27 +216,93 @@ pub(crate) fn is_expired(client: &ApiClient, now: SystemTime) -> bool {
         || client.expires_at.as_ref().is_some_and(|end| UnixTime::from(end) <= UnixTime::from(now))
 }
 
-/// Removes the client, user or identity provider with the given ID or name, which revokes its
-/// certificate and ends its sessions. The sessions of one person share a name.
+fn noun(client: &ApiClient) -> &'static str {
+    match client.kind() {
+        ClientKind::Certificate => "client",
+        ClientKind::User | ClientKind::Session => "user",
+        ClientKind::Provider => "identity provider",
+    }
+}
+
+/// Returns the clients with this ID or name. The sessions of one person share a name.
+fn find_clients<'a>(view: &'a View, reference: &'a str) -> impl Iterator<Item = &'a ApiClient> {
+    view.clients().filter(move |client| client.id == reference || client.name == reference)
+}
+
+/// Like [`find_clients`], for people who have signed in through a provider, with or without a role.
+fn find_people<'a>(view: &'a View, reference: &'a str) -> impl Iterator<Item = &'a Person> {
+    let people = view.all::<Person>().filter(|person| people::is_from_provider(person));
+    people.filter(move |person| person.id == reference || person.name == reference)
+}
+
+/// Returns the kind and name of the client or person with this ID or name, for the audit log.
+pub(crate) fn describe(view: &View, reference: &str) -> String {
+    match (find_clients(view, reference).next(), find_people(view, reference).next()) {
+        (Some(client), _) => format!("{} {}", noun(client), client.name),
+        (None, Some(person)) => format!("user {}", person.name),
+        (None, None) => format!("client {reference}"),
+    }
+}
+
+/// Removes the client, person or identity provider with the given ID or name, which revokes its
+/// certificates and ends all of its sessions.
 pub async fn remove(
     context: &ControlContext,
     request: RemoveApiClientRequest,
 ) -> Result<RemoveApiClientResponse, ApiError> {
-    context
-        .write_idempotent(|tx| {
-            let mut cluster = stored_cluster(tx.view())?.clone();
-            let count = cluster.api_clients.len();
-            cluster
-                .api_clients
-                .retain(|client| client.id != request.client && client.name != request.client);
-            if cluster.api_clients.len() == count {
-                return Err(ApiError::NotFound(format!("client {} not found", request.client)));
-            }
+    let now = context.clock.now();
+    let notes = context.write_idempotent(|tx| revoke(tx, &request.client, now)).await?;
+    Ok(RemoveApiClientResponse { notes: notes.unwrap_or_default() })
+}
 
-            sign_in::remove_orphans(&mut cluster);
-            Ok(tx.update(cluster)?)
-        })
-        .await?;
+/// Returns sentences about what remains.
+fn revoke(tx: &mut Transaction, reference: &str, now: UnixTime) -> Result<Vec<String>, ApiError> {
+    let clients: Vec<ApiClient> = find_clients(tx.view(), reference).cloned().collect();
+    let people: Vec<Person> = find_people(tx.view(), reference).cloned().collect();
+    if clients.is_empty() && people.is_empty() {
+        return Err(ApiError::NotFound(format!("client {reference} not found")));
+    }
 
-    Ok(RemoveApiClientResponse {})
+    let mut person_ids: BTreeSet<String> = clients.iter().map(people::id_of).collect();
+    person_ids.extend(people.iter().map(|person| person.id.clone()));
+    for id in &person_ids {
+        people::revoke(tx, id, now)?;
+    }
+    for client in clients.iter().filter(|client| client.kind() != ClientKind::Session) {
+        remove_with_sessions(tx, &client.id, now)?;
+    }
+
+    let mut notes = Vec::new();
+    if !people.is_empty() || clients.iter().any(|client| client.kind() == ClientKind::Session) {
+        let note = "All sessions have ended. To prevent another sign-in, also remove the access at \
+                    the identity provider.";
+        notes.push(note.to_owned());
+    }
+    let stacks: BTreeSet<&String> = clients.iter().flat_map(|client| &client.stacks).collect();
+    notes.extend(stacks.into_iter().filter_map(|stack| describe_unused_policy(tx.view(), stack)));
+    Ok(notes)
+}
+
+/// Removes a client. For a provider, this also revokes everyone who has signed in through it.
+pub(crate) fn remove_with_sessions(
+    tx: &mut Transaction,
+    id: &str,
+    now: UnixTime,
+) -> Result<(), ApiError> {
+    tx.retain_clients(|client| client.id != id && client.provider_id != id)?;
+    people::raise_generations(tx, now, |person| person.provider_id == id)
+}
+
+/// The policy is not removed, because it records that operators may have written the stack's volumes
+/// and images, and an admin may have prepared it for someone else.
+fn describe_unused_policy(view: &View, stack: &str) -> Option<String> {
+    policy::stored(view, stack)?;
+    let is_used =
+        has_members(view, stack) || policy::change::operators(view, stack).next().is_some();
+    (!is_used).then(|| {
+        format!(
+            "Stack {stack} has a policy, but no services and no operators. To remove the policy, \
+             run 'swarmctl stack policy rm {stack}'."
+        )
+    })
 }

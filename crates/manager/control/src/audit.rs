@@ -64,7 +64,13 @@ impl audit_server::Audit for AuditService {
             }
             self.recorder.record_dropped(report.dropped);
         } else {
-            let events = attribute_to_worker(node, report, self.clock.now());
+            let mut events = attribute_to_worker(node, report, self.clock.now());
+            // A worker knows a person's session only by its ID.
+            for event in &mut events {
+                if let Some(client) = view.client(&event.user) {
+                    event.user.clone_from(&client.name);
+                }
+            }
             if !self.recorder.accept_report(&node.id, events) {
                 return Err(Status::resource_exhausted("the audit queue is full: retry later"));
             }
@@ -111,8 +117,8 @@ fn attribute_to_worker(
 fn attribute_event(worker: &Node, mut event: AuditEvent, now: UnixTime) -> AuditEvent {
     // `fill_defaults` sets the cleared fields to the name of the worker and its root user.
     event.node.clear();
-    // A user such as `root@node2` would impersonate the root user of another node. The names of API
-    // clients never contain `@`, so they are kept.
+    // A user such as `root@node2` would impersonate the root user of another node. The names that a
+    // worker has for API clients never contain `@`, so they are kept.
     if event.user.contains('@') {
         event.user.clear();
     }

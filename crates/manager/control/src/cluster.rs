@@ -44,8 +44,18 @@ pub async fn get(
 ) -> Result<GetClusterResponse, ApiError> {
     let view = context.view().await?;
     let cluster = stored_cluster(&view)?.clone();
-    let cluster = Some(redact::cluster(cluster, context.client.as_ref()));
+    let cluster = Some(for_response(context, &view, cluster));
     Ok(GetClusterResponse { cluster, caller: context.client.clone() })
+}
+
+/// Adds the clients of all tables, and removes what the caller may not read.
+fn for_response(
+    context: &ControlContext,
+    view: &swarm_raft_store::View,
+    cluster: Cluster,
+) -> Cluster {
+    let api_clients = view.clients().cloned().collect();
+    redact::cluster(Cluster { api_clients, ..cluster }, context.client.as_ref())
 }
 
 /// Replaces the cluster's spec if the request has one, and rotates the requested tokens and keys.
@@ -97,7 +107,7 @@ pub async fn update(
         warnings.extend(check.cluster_warnings(&before, &after));
     }
 
-    let cluster = Some(redact::cluster(cluster, context.client.as_ref()));
+    let cluster = Some(for_response(context, &after, cluster));
     Ok(UpdateClusterResponse { cluster, warnings })
 }
 

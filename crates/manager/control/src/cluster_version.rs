@@ -61,6 +61,7 @@ pub fn finalize(tx: &mut Transaction, target: MinorVersion) -> Result<Finalizati
         let mut cluster = stored_cluster(tx.view())?.clone();
         cluster.cluster_version = target.to_string();
         tx.update(cluster)?;
+        crate::sign_in::migrate(tx)?;
     }
     Ok(finalization)
 }

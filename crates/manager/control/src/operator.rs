@@ -28,7 +28,7 @@ use crate::policy;
 
 /// Rejects a transaction that `client` is not allowed to commit. `client` is `None` for the local
 /// root user.
-pub fn check(client: Option<&ApiClient>, tx: &Transaction) -> Result<(), ApiError> {
+pub fn check(client: Option<&ApiClient>, before: &View, tx: &Transaction) -> Result<(), ApiError> {
     if let Some(client) = restricted_client(client) {
         OperatorAuthorizer::new(client, tx.view()).check_writes(tx)?;
         route_limits::check(client, tx)?;
@@ -36,7 +36,7 @@ pub fn check(client: Option<&ApiClient>, tx: &Transaction) -> Result<(), ApiErro
     }
 
     // This check applies to admins too, whose new names may conflict with those of an operator.
-    ownership::check_new_stacks(tx)
+    ownership::check_new_stacks(before, tx)
 }
 
 /// Denies reading the data of an object, which only clients that may change the object may do. Used

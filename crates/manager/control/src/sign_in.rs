@@ -1,14 +1,17 @@
 //! Signing in with a password, an invitation or an OpenID Connect provider.
 //!
-//! A person or job that signs in is an entry of `Cluster.api_clients`, so roles, stack policies, auditing
-//! and revocation are those of API clients. A session of the web UI lasts for as long as the list
-//! has the entry's `digest`.
+//! A person or job that signs in with a role is an API client, so roles, stack policies, auditing
+//! and revocation are those of API clients. A session of the web UI lasts for as long as a client
+//! has its `digest`.
 
 mod attempts;
 mod id_token;
+mod known_browser;
 mod oidc;
 mod password;
+pub mod people;
 mod provider;
+mod second_factor;
 mod session;
 #[cfg(test)]
 mod tests;
@@ -20,7 +23,7 @@ use aws_lc_rs::digest::{SHA256, digest};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use swarm_access::error::ApiError;
-use swarm_api::{ClientKind, Cluster, SignInKeys};
+use swarm_raft_store::Transaction;
 use swarm_rpc::audit::ObjectName;
 use swarm_rpc::authentication_server::Authentication;
 use swarm_rpc::{SignInRequest, SignInResponse};
@@ -42,6 +45,12 @@ crate::control_service! {
         audit |request, _| format!("user {}", request.name);
     reset_user(ResetUserRequest) -> InvitationResponse = user::reset,
         audit |request, _| format!("user {}", request.name);
+    list_people(ListPeopleRequest) -> ListPeopleResponse = people::list;
+    require_second_factor(RequireSecondFactorRequest) -> RequireSecondFactorResponse =
+        user::require_second_factor,
+        audit |request, _| format!("second factor {}", if request.required { "on" } else { "off" });
+    sign_out(SignOutRequest) -> SignOutResponse = people::sign_out,
+        audit |_, _| "own session".into();
     set_identity_provider(SetIdentityProviderRequest) -> SetIdentityProviderResponse =
         provider::set,
         audit |request, _| {
@@ -57,6 +66,8 @@ pub struct SignInService {
     context: ControlContext,
     attempts: Attempts,
     hasher: password::Hasher,
+    /// Strangers cannot keep this one busy.
+    known_browser_hasher: password::Hasher,
     keys: oidc::KeyCache,
 }
 
@@ -67,6 +78,7 @@ impl SignInService {
             context: control.context.clone(),
             attempts: Attempts::default(),
             hasher: password::Hasher::new(),
+            known_browser_hasher: password::Hasher::new(),
             keys: oidc::KeyCache::default(),
         }
     }
@@ -75,17 +87,18 @@ impl SignInService {
     async fn verify(
         &self,
         request: &SignInRequest,
+        is_known_browser: bool,
         audit: &ObjectName,
     ) -> Result<SignInResponse, ApiError> {
         let context = &self.context;
-        let client = if !request.user.is_empty() {
-            user::check_password(context, &self.hasher, request, audit).await?
+        let hasher = if is_known_browser { &self.known_browser_hasher } else { &self.hasher };
+        if !request.user.is_empty() {
+            user::check_password(context, hasher, request, is_known_browser, audit).await
         } else if !request.invitation.is_empty() {
-            user::accept_invitation(context, &self.hasher, request, audit).await?
+            user::accept_invitation(context, hasher, request, audit).await
         } else {
-            return session::start(context, &self.keys, request, audit).await;
-        };
-        Ok(SignInResponse { client: Some(client), ..SignInResponse::default() })
+            session::start(context, &self.keys, request, audit).await
+        }
     }
 }
 
@@ -101,16 +114,21 @@ impl Authentication for SignInService {
 
         // A request that the limits reject has no audit object, and is therefore not recorded.
         // Anonymous callers can cause only as many writes as they have attempts.
-        let mut counters = vec![Counter::address(source)];
-        if !request.user.is_empty() {
-            counters.push(Counter::User(sha256(&request.user)));
-        }
+        let browser = known_browser::recognize(&self.context.store.view(), &request);
+        let counters = match browser {
+            Some(id) => vec![Counter::Browser(id.to_owned())],
+            None if request.user.is_empty() => vec![Counter::address(source)],
+            None => vec![Counter::address(source), Counter::User(sha256(&request.user))],
+        };
         self.attempts.charge(&counters)?;
 
-        let result = self.verify(&request, &audit).await;
+        let result = self.verify(&request, browser.is_some(), &audit).await;
         // The name of an unknown user is not recorded, because it is often a mistyped password.
         audit.set("unknown user".to_owned());
         let response = result?;
+        if let Some(client) = &response.client {
+            audit.set_user(client.name.clone());
+        }
 
         self.attempts.refund(&counters);
         Ok(Response::new(response))
@@ -124,27 +142,19 @@ fn check_fields(request: &SignInRequest) -> Result<(), ApiError> {
         return Err(ApiError::Invalid(message.into()));
     }
 
-    let mut fields = credentials.into_iter().chain([&request.password, &request.verifier]);
+    let second_factor = [&request.totp_code, &request.recovery_code, &request.new_totp_secret];
+    let others = [&request.password, &request.verifier, &request.browser_token];
+    let mut fields = credentials.into_iter().chain(second_factor).chain(others);
     if fields.any(|field| field.len() > MAX_FIELD_LEN) || request.csr_der.len() > MAX_FIELD_LEN {
         return Err(ApiError::Invalid(format!("a field exceeds {MAX_FIELD_LEN} bytes")));
     }
     Ok(())
 }
 
-/// Removes the credentials and sessions of the users and providers that no longer exist.
-pub(crate) fn remove_orphans(cluster: &mut Cluster) {
-    let Some(keys) = cluster.keys.as_mut().and_then(|keys| keys.sign_in.as_mut()) else { return };
-    let clients = &mut cluster.api_clients;
-
-    keys.users.retain(|id, _| clients.iter().any(|client| client.id == *id));
-    keys.providers.retain(|id, _| clients.iter().any(|client| client.id == *id));
-    clients.retain(|client| {
-        client.kind() != ClientKind::Session || keys.providers.contains_key(&client.provider_id)
-    });
-}
-
-fn keys_mut(cluster: &mut Cluster) -> &mut SignInKeys {
-    cluster.keys.get_or_insert_default().sign_in.get_or_insert_default()
+/// Moves the clients, sessions and providers from the cluster object to their tables, and converts
+/// the password hashes. Does nothing until the cluster version allows that.
+pub fn migrate(tx: &mut Transaction) -> Result<(), ApiError> {
+    Ok(tx.move_accounts_to_tables(password::migrate)?)
 }
 
 /// Returns the SHA-256 digest in the encoding of a PKCE challenge (RFC 7636, section 4.2).

@@ -97,6 +97,7 @@ pub async fn root_and_operator(stacks: &[&str]) -> (ControlContext, ControlConte
 /// Stores the operator `ci` with the policies of its stacks, and returns its context.
 pub async fn add_operator(root: &ControlContext, stacks: &[&str]) -> ControlContext {
     let client = ApiClient {
+        id: "ci-id".into(),
         name: "ci".into(),
         role: ClientRole::Operator.into(),
         stacks: stacks.iter().map(|stack| (*stack).to_owned()).collect(),
@@ -104,9 +105,7 @@ pub async fn add_operator(root: &ControlContext, stacks: &[&str]) -> ControlCont
     };
 
     root.write(|tx| {
-        let mut cluster = tx.view().cluster().cloned().unwrap();
-        cluster.api_clients.push(client.clone());
-        tx.update(cluster)?;
+        tx.put_client(client.clone())?;
         stacks.iter().try_for_each(|stack| policy::change::assign_operator(tx, stack, &[]))
     })
     .await
@@ -117,7 +116,7 @@ pub async fn add_operator(root: &ControlContext, stacks: &[&str]) -> ControlCont
 /// Returns the context of a new request by the operator `ci`, which reflects the current policies.
 pub fn current_operator(root: &ControlContext) -> ControlContext {
     let view = root.store.view();
-    let client = view.cluster().unwrap().api_clients.iter().find(|client| client.name == "ci");
+    let client = view.clients().find(|client| client.name == "ci");
 
     let mut operator = root.clone();
     operator.client = Some(client.unwrap().clone());

@@ -208,6 +208,11 @@ fn to_watch_event(
     include_previous: bool,
     client: Option<&ApiClient>,
 ) -> Option<WatchEvent> {
+    // These rows have password hashes and the secrets of providers.
+    if change.is_account() {
+        return None;
+    }
+
     let is_admin = client.is_none_or(|client| client.role() == ClientRole::Admin);
     let is_admin_only = change.object::<AuditBatch>().is_some()
         || change.object::<StackManifest>().is_some()
@@ -275,6 +280,18 @@ mod tests {
         let received = Secret::from_object(event.object.as_ref().unwrap()).unwrap();
         assert_eq!(received.id, "s1");
         assert!(received.spec.as_ref().unwrap().data.is_empty());
+    }
+
+    #[tokio::test]
+    async fn never_streams_credentials() {
+        let store = Store::standalone();
+        let mut messages = Box::pin(watch(&store, request(Kind::StoredClient, 0), None));
+        messages.next().await;
+
+        let user = ApiClient { id: "u1".into(), ..ApiClient::default() };
+        store.transact(UnixTime::EPOCH, |tx| tx.put_client(user.clone())).await.unwrap();
+
+        assert!(messages.next().await.unwrap().unwrap().events.is_empty());
     }
 
     #[tokio::test(start_paused = true)]

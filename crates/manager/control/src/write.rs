@@ -88,7 +88,7 @@ impl ControlContext {
             tx.check_known_to(version)?;
         }
         object_size::check(tx)?;
-        operator::check(self.client.as_ref(), tx)?;
+        operator::check(self.client.as_ref(), before, tx)?;
         policy::check(self.client.as_ref(), tx)?;
         data_safety::check(&self.acceptance, before, tx)?;
 

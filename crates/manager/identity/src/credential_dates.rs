@@ -6,12 +6,12 @@
 use std::time::Duration;
 
 use prost_types::Timestamp;
-use swarm_api::Cluster;
 use swarm_api::time::UnixTime;
+use swarm_api::{ApiClient, Cluster};
 use swarm_controller::changes::affects;
 use swarm_controller::clock::Clock;
 use swarm_controller::{Controller, JobError, Jobs, Next};
-use swarm_raft_store::{Change, Store, StoreError, View};
+use swarm_raft_store::{Change, Store, StoreError, Transaction, View};
 
 /// Difference between the clocks of two leaders that is not corrected.
 const MAX_SKEW: Duration = Duration::from_secs(60);
@@ -31,11 +31,11 @@ impl Controller for CredentialDates {
     const NAME: &'static str = "credential-dates";
 
     fn is_relevant(change: &Change) -> bool {
-        affects::<Cluster>(change)
+        affects::<Cluster>(change) || change.is_account()
     }
 
     fn inputs(&self, view: &View) -> Jobs<bool> {
-        Jobs::with_input(Some(view.cluster().is_some_and(has_credentials)))
+        Jobs::with_input(Some(has_credentials(view)))
     }
 
     async fn run(&self, _: &str, has_credentials: bool) -> Result<Next, JobError> {
@@ -43,59 +43,76 @@ impl Controller for CredentialDates {
             return Ok(Next::on_change());
         }
 
-        if corrected(&self.store.view(), &self.clock).is_some() {
-            let commit = self.store.transact(self.clock.now(), |tx| {
-                if let Some(cluster) = corrected(tx.view(), &self.clock) {
-                    tx.update(cluster)?;
-                }
-                Ok::<_, StoreError>(())
-            });
-            commit.await?;
+        if needs_correction(&self.store.view(), &self.clock) {
+            self.store.transact(self.clock.now(), |tx| correct_all(tx, &self.clock)).await?;
         }
         Ok(Next::after(RECHECK_INTERVAL))
     }
 }
 
-fn has_credentials(cluster: &Cluster) -> bool {
-    let mut tokens = cluster.root_ca.iter().flat_map(|root_ca| &root_ca.temporary_tokens);
+fn has_credentials(view: &View) -> bool {
+    let root_ca = view.cluster().and_then(|cluster| cluster.root_ca.as_ref());
+    let mut tokens = root_ca.into_iter().flat_map(|root_ca| &root_ca.temporary_tokens);
 
-    cluster.api_clients.iter().any(|client| !client.expired)
-        || tokens.any(|token| token.expires_at.is_some())
+    view.clients().any(|client| !client.expired) || tokens.any(|token| token.expires_at.is_some())
 }
 
-/// Returns the cluster with corrected credentials, or `None` if all of them are right.
-fn corrected(view: &View, clock: &Clock) -> Option<Cluster> {
-    // A clock that has just stepped back may be the wrong one, and would end good credentials.
-    let latest = clock.now() + clock.lag();
-
-    // A clock that is before the creation of the cluster was reset.
-    let stored = view.cluster().filter(|cluster| !cluster.was_created_after(latest))?;
-    let mut cluster = stored.clone();
-
-    for client in &mut cluster.api_clients {
-        correct(&mut client.created_at, &mut client.expires_at, latest);
-    }
-    for token in cluster.root_ca.iter_mut().flat_map(|root_ca| &mut root_ca.temporary_tokens) {
-        correct(&mut token.created_at, &mut token.expires_at, latest);
-    }
-
-    expire(&mut cluster, clock.accepted_time());
-    (cluster != *stored).then_some(cluster)
+/// The times by which credentials are judged.
+#[derive(Clone, Copy)]
+struct Times {
+    /// A clock that has just stepped back may be the wrong one, and would end good credentials.
+    latest: UnixTime,
+    /// Excludes the recent steps of the clock: a forward one would end good credentials permanently,
+    /// and a backward one would extend them.
+    accepted: UnixTime,
 }
 
-/// Ends the expired credentials. `now` must exclude the recent steps of the clock: a forward one
-/// would end good credentials permanently, and a backward one would extend them.
-fn expire(cluster: &mut Cluster, now: UnixTime) {
-    for client in &mut cluster.api_clients {
-        client.expired |= has_passed(client.expires_at, now);
+impl Times {
+    /// Returns `None` if the clock is before the creation of the cluster, and so was reset.
+    fn read(view: &View, clock: &Clock) -> Option<Self> {
+        let latest = clock.now() + clock.lag();
+        let is_plausible = !view.cluster()?.was_created_after(latest);
+        is_plausible.then(|| Self { latest, accepted: clock.accepted_time() })
     }
 
-    // The record remains as that of a revoked token, because `node add` reads which node has used it.
-    for token in cluster.root_ca.iter_mut().flat_map(|root_ca| &mut root_ca.temporary_tokens) {
-        if has_passed(token.expires_at, now) {
-            token.expires_at = None;
+    fn correct_client(self, client: &mut ApiClient) {
+        correct(&mut client.created_at, &mut client.expires_at, self.latest);
+        client.expired |= has_passed(client.expires_at, self.accepted);
+    }
+
+    /// Returns the cluster with corrected join tokens, or `None` if all of them are right.
+    fn corrected_tokens(self, view: &View) -> Option<Cluster> {
+        let stored = view.cluster()?;
+        let mut cluster = stored.clone();
+
+        for token in cluster.root_ca.iter_mut().flat_map(|root_ca| &mut root_ca.temporary_tokens) {
+            correct(&mut token.created_at, &mut token.expires_at, self.latest);
+            // The record remains as that of a revoked token, because `node add` reads which node has
+            // used it.
+            if has_passed(token.expires_at, self.accepted) {
+                token.expires_at = None;
+            }
         }
+        (cluster != *stored).then_some(cluster)
     }
+}
+
+fn needs_correction(view: &View, clock: &Clock) -> bool {
+    let Some(times) = Times::read(view, clock) else { return false };
+    let is_wrong = |stored: &ApiClient| {
+        let mut client = stored.clone();
+        times.correct_client(&mut client);
+        client != *stored
+    };
+    view.clients().any(is_wrong) || times.corrected_tokens(view).is_some()
+}
+
+fn correct_all(tx: &mut Transaction, clock: &Clock) -> Result<(), StoreError> {
+    let Some(times) = Times::read(tx.view(), clock) else { return Ok(()) };
+    if let Some(cluster) = times.corrected_tokens(tx.view()) {
+        tx.update(cluster)?;
+    }
+    tx.update_clients(|client| times.correct_client(client))
 }
 
 fn has_passed(time: Option<Timestamp>, now: UnixTime) -> bool {
@@ -116,7 +133,7 @@ mod tests {
     use std::time::SystemTime;
 
     use parking_lot::Mutex;
-    use swarm_api::{Annotations, ApiClient, ClusterSpec, RootCa, TemporaryJoinToken};
+    use swarm_api::{Annotations, ClusterSpec, RootCa, TemporaryJoinToken};
 
     use super::*;
 
@@ -131,13 +148,15 @@ mod tests {
         let cluster = Cluster {
             id: "c1".into(),
             spec: Some(ClusterSpec { annotations, ..Default::default() }),
-            api_clients: vec![ApiClient { created_at, expires_at, ..Default::default() }],
+            cluster_version: "0.2".into(),
             root_ca: Some(RootCa { temporary_tokens: vec![token], ..Default::default() }),
             ..Cluster::default()
         };
 
         let store = Store::standalone();
         store.transact(UnixTime::EPOCH, |tx| tx.create(cluster.clone())).await.unwrap();
+        let client = ApiClient { id: "a1".into(), created_at, expires_at, ..Default::default() };
+        store.transact(UnixTime::EPOCH, |tx| tx.put_client(client.clone())).await.unwrap();
         store
     }
 
@@ -145,8 +164,14 @@ mod tests {
         let controller = CredentialDates { store: store.clone(), clock };
         assert!(controller.run("", true).await.is_ok());
 
-        let cluster = store.view().cluster().cloned().unwrap();
-        [cluster.api_clients[0].expires_at, cluster.root_ca.unwrap().temporary_tokens[0].expires_at]
+        let view = store.view();
+        let root_ca = view.cluster().unwrap().root_ca.as_ref().unwrap();
+        [view.client("a1").unwrap().expires_at, root_ca.temporary_tokens[0].expires_at]
+    }
+
+    async fn assert_expires(store: &Store, clock: Clock) {
+        assert_eq!(expiries_after_run(store, clock).await[1], None);
+        assert!(store.view().client("a1").unwrap().expired);
     }
 
     #[tokio::test]
@@ -163,12 +188,11 @@ mod tests {
         let store = store_with_credentials(SystemTime::now().into()).await;
         let clock = Clock::with_steps(|| SystemTime::now() + DAY * 2);
 
-        let cluster = corrected(&store.view(), &clock).unwrap();
-        assert!(cluster.api_clients[0].expired);
-        assert!(cluster.root_ca.unwrap().temporary_tokens[0].expires_at.is_none());
+        let unexpired = store.view();
+        assert_expires(&store, clock.clone()).await;
 
         clock.resume(Clock::system().checkpoint());
-        assert!(corrected(&store.view(), &clock).is_none());
+        assert!(!needs_correction(&unexpired, &clock));
     }
 
     #[tokio::test]
@@ -177,9 +201,7 @@ mod tests {
         let clock = Clock::with_steps(|| SystemTime::now() - DAY * 3 / 2);
         clock.resume(Clock::system().checkpoint());
 
-        let cluster = corrected(&store.view(), &clock).unwrap();
-        assert!(cluster.api_clients[0].expired);
-        assert!(cluster.root_ca.unwrap().temporary_tokens[0].expires_at.is_none());
+        assert_expires(&store, clock).await;
     }
 
     #[tokio::test]

@@ -47,14 +47,20 @@ pub struct ClusterSeed {
     pub data_path_port: u32,
 }
 
-/// Creates the initial objects in an empty store. No-op if the cluster object already exists. Fails
-/// if the store is empty and `seed` is `None`.
+/// Creates the initial objects in an empty store. In an existing one, only migrates what an earlier
+/// build has left. Fails if the store is empty and `seed` is `None`.
 pub async fn ensure_initialized(
     store: &Store,
     clock: &Clock,
     seed: Option<&ClusterSeed>,
 ) -> Result<(), ApiError> {
-    if store.view().cluster().is_some() {
+    if let Some(has_clients) = store.view().cluster().map(|c| !c.api_clients.is_empty()) {
+        // Clients also work where they are, so a failure must not cost the cluster its leader.
+        if has_clients
+            && let Err(error) = store.transact(clock.now(), swarm_control::sign_in::migrate).await
+        {
+            tracing::warn!(%error, "failed to move the clients to their tables");
+        }
         return Ok(());
     }
 

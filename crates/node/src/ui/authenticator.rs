@@ -94,7 +94,7 @@ impl Authenticator for ClientAuthenticator {
         Box::pin(async move {
             let view = self.site.view().await?;
             let cluster = view.cluster()?;
-            let (_, provider) = cluster.provider_for_people()?;
+            let (_, provider) = view.provider_for_people()?;
             Some(SingleSignOn {
                 authorization_url: provider.authorization_url.clone(),
                 ui_url: cluster.remote_access().ui_url()?,

@@ -52,6 +52,7 @@ impl SecretValues {
         if let Some(cluster) = view.cluster() {
             self.add_cluster_credentials(cluster);
         }
+        self.add_all(view.identity_providers().map(|(_, provider)| &provider.client_secret));
         for endpoint in view.all::<NotificationTarget>().flat_map(|target| &target.endpoint) {
             self.add_all([&endpoint.url, &endpoint.signing_secret]);
         }
@@ -101,7 +102,6 @@ impl SecretValues {
             self.add_auth(auth);
         }
 
-        self.add_all(cluster.identity_providers().map(|(_, provider)| &provider.client_secret));
         if let Some(keys) = &cluster.keys {
             self.add_all(keys.registries.values().map(|state| &state.ca_key_pem));
             for target in keys.backup_credentials.values() {
@@ -222,13 +222,12 @@ mod tests {
 
         let provider =
             IdentityProvider { client_secret: "client secret".into(), ..Default::default() };
-        let mut cluster = Cluster::default();
-        let keys = cluster.keys.get_or_insert_default().sign_in.get_or_insert_default();
-        keys.providers.insert("p1".into(), provider);
+        let provider = Some(provider);
+        let row = swarm_api::StoredProvider { id: "p1".into(), provider, ..Default::default() };
+        store.transact(UnixTime::EPOCH, |tx| tx.create(row.clone())).await.unwrap();
 
         let mut values = SecretValues::default();
         values.add_cluster(&store.view());
-        values.add_cluster_credentials(&cluster);
         assert_eq!(values.into_sorted(), ["password", "client secret"]);
     }
 }

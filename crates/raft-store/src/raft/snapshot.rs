@@ -60,6 +60,11 @@ const KINDS: [Kind; KIND_COUNT - 1] = [
     Kind::NotificationTarget,
     Kind::Certificate,
     Kind::StackMigration,
+    Kind::StoredClient,
+    Kind::StoredSession,
+    Kind::StoredProvider,
+    Kind::UsedToken,
+    Kind::Person,
 ];
 
 /// Returns the number of items in a snapshot of `state`.

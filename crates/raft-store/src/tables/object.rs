@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 use swarm_api::object::Stored;
 use swarm_api::{
     AuditBatch, Certificate, Cluster, Config, Kind, Meta, Network, Node, NotificationTarget,
-    Object, Secret, Service, Stack, StackManifest, StackMigration, Task, Volume,
+    Object, Person, Secret, Service, Stack, StackManifest, StackMigration, StoredClient,
+    StoredProvider, StoredSession, Task, UsedToken, Volume,
 };
 
 /// Number of kinds including `Unknown`, used to size arrays indexed by kind.
-pub(crate) const KIND_COUNT: usize = 15;
+pub(crate) const KIND_COUNT: usize = 20;
 
 // Evaluates `$body` with `$inner` bound to the typed content of the object `$value`, or `$default`
 // if the object is empty. Tasks are checked first, because they are the most common objects.
@@ -17,7 +18,8 @@ macro_rules! dispatch {
     ($value:expr, $default:expr, $inner:ident => $body:expr) => {
         dispatch!($value, $default, $inner => $body,
             Task, Node, Service, Network, Secret, Config, Cluster, AuditBatch, Stack, StackManifest,
-            Volume, NotificationTarget, Certificate, StackMigration)
+            Volume, NotificationTarget, Certificate, StackMigration, StoredClient, StoredSession,
+            StoredProvider, UsedToken, Person)
     };
     ($value:expr, $default:expr, $inner:ident => $body:expr, $($type:ident),*) => {
         $(if let Some($inner) = $type::from_object($value) { $body } else)* { $default }
@@ -82,7 +84,12 @@ pub(crate) fn set_meta(object: &mut Object, meta: Meta) {
         Volume,
         NotificationTarget,
         Certificate,
-        StackMigration
+        StackMigration,
+        StoredClient,
+        StoredSession,
+        StoredProvider,
+        UsedToken,
+        Person
     );
 }
 
@@ -104,5 +111,10 @@ pub(crate) fn kind_name(kind: Kind) -> &'static str {
         Kind::NotificationTarget => NotificationTarget::NOUN,
         Kind::Certificate => Certificate::NOUN,
         Kind::StackMigration => StackMigration::NOUN,
+        Kind::StoredClient => StoredClient::NOUN,
+        Kind::StoredSession => StoredSession::NOUN,
+        Kind::StoredProvider => StoredProvider::NOUN,
+        Kind::UsedToken => UsedToken::NOUN,
+        Kind::Person => Person::NOUN,
     }
 }

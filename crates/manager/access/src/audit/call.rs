@@ -103,9 +103,7 @@ impl Recorder {
             Caller::Local => format!("root@{node}"),
             Caller::Node { node_id, .. } => format!("node@{}", node_name(view, Id::new(node_id))),
             Caller::Client { client_id } => {
-                let clients = view.cluster().map_or(&[][..], |cluster| &cluster.api_clients);
-                let client = clients.iter().find(|client| client.id == *client_id);
-                client.map_or(client_id, |client| &client.name).clone()
+                view.client(client_id).map_or(client_id, |client| &client.name).clone()
             }
             Caller::Anonymous => ANONYMOUS.into(),
         };

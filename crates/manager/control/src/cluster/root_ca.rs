@@ -7,7 +7,6 @@ use swarm_rpc::prelude::*;
 
 use super::CLUSTER_NAME;
 use crate::context::{ControlContext, stored_cluster};
-use crate::redact;
 
 /// Starts a rotation to the CA in the request, or to a generated CA if the request has none.
 pub async fn rotate(
@@ -42,7 +41,8 @@ pub async fn rotate(
         })
         .await?;
 
-    Ok(RotateRootCaResponse { cluster: Some(redact::cluster(cluster, context.client.as_ref())) })
+    let cluster = super::for_response(context, &context.store.view(), cluster);
+    Ok(RotateRootCaResponse { cluster: Some(cluster) })
 }
 
 fn invalid_error(error: swarm_ca::CaError) -> ApiError {

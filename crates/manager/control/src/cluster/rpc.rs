@@ -29,5 +29,5 @@ crate::control_service! {
     create_api_client(CreateApiClientRequest) -> CreateApiClientResponse = api_client::create,
         audit |request, _| format!("client {}", request.name);
     remove_api_client(RemoveApiClientRequest) -> RemoveApiClientResponse = api_client::remove,
-        audit |request, _| format!("client {}", request.client);
+        audit |request, view| api_client::describe(view, &request.client);
 }

@@ -39,9 +39,8 @@ pub fn has_members(view: &View, stack: &str) -> bool {
 }
 
 /// Returns the stacks that are assigned to operators.
-fn assigned_stacks(cluster: Option<&Cluster>) -> BTreeSet<&str> {
-    let clients = cluster.into_iter().flat_map(|cluster| &cluster.api_clients);
-    clients.flat_map(|client| &client.stacks).map(String::as_str).collect()
+fn assigned_stacks(view: &View) -> BTreeSet<&str> {
+    view.clients().flat_map(|client| &client.stacks).map(String::as_str).collect()
 }
 
 /// Returns the stacks that follow a repository. Their controllers are operators.
@@ -139,9 +138,9 @@ impl<'a> Stacks<'a> {
 ///
 /// Suppose that stack `shop` has a secret `shop_db_password`. A new stack `shop_db` would own that
 /// name, because the longest prefix wins. This is rejected if either stack is operated.
-pub fn check_new_stacks(tx: &Transaction) -> Result<(), ApiError> {
+pub fn check_new_stacks(before: &View, tx: &Transaction) -> Result<(), ApiError> {
     let view = tx.view();
-    let mut operated = assigned_stacks(view.cluster());
+    let mut operated = assigned_stacks(view);
     operated.extend(followed_stacks(view));
     if operated.is_empty() {
         return Ok(());
@@ -149,7 +148,7 @@ pub fn check_new_stacks(tx: &Transaction) -> Result<(), ApiError> {
 
     // The candidates for new stacks are the operated ones and those that have received an object. A
     // stack that was operated before the transaction is not new.
-    let operated_before = operated_stacks_before(tx);
+    let operated_before = operated_stacks_before(before, tx);
     let stacks_by_added_id: BTreeMap<&str, &str> = added_to_stack::<Service>(tx)
         .chain(added_to_stack::<Network>(tx))
         .chain(added_to_stack::<Secret>(tx))
@@ -199,12 +198,7 @@ fn check_takes_no_names(
 
 /// Returns the stacks that had an operator before the transaction, or that followed a repository
 /// then and still do.
-fn operated_stacks_before(tx: &Transaction) -> BTreeSet<&str> {
-    let cluster_before = match tx.changes::<Cluster>().next() {
-        Some((before, _)) => before,
-        None => tx.view().cluster(),
-    };
-
+fn operated_stacks_before<'a>(view_before: &'a View, tx: &'a Transaction) -> BTreeSet<&'a str> {
     let mut followed: BTreeSet<&str> = followed_stacks(tx.view()).collect();
     for (before, after) in tx.changes::<Stack>() {
         let was_followed = before.is_some_and(|stack| stack.follow.is_some());
@@ -213,7 +207,7 @@ fn operated_stacks_before(tx: &Transaction) -> BTreeSet<&str> {
         }
     }
 
-    let mut stacks = assigned_stacks(cluster_before);
+    let mut stacks = assigned_stacks(view_before);
     stacks.extend(followed);
     stacks
 }

@@ -94,7 +94,7 @@ pub(super) fn remove(
         return Err(ApiError::NotFound(format!("stack {stack} has no stored policy")));
     };
 
-    if let Some(client) = operators(&cluster, stack).next() {
+    if let Some(client) = operators(tx.view(), stack).next() {
         return Err(ApiError::Conflict(format!(
             "stack {stack} has an operator: run 'swarmctl client rm {}' first",
             client.name
@@ -108,11 +108,8 @@ pub(super) fn remove(
 }
 
 /// Returns the operators of `stack`.
-pub(super) fn operators<'a>(
-    cluster: &'a Cluster,
-    stack: &'a str,
-) -> impl Iterator<Item = &'a ApiClient> {
-    cluster.api_clients.iter().filter(move |client| client.stacks.iter().any(|own| own == stack))
+pub(crate) fn operators<'a>(view: &'a View, stack: &'a str) -> impl Iterator<Item = &'a ApiClient> {
+    view.clients().filter(move |client| client.stacks.iter().any(|own| own == stack))
 }
 
 pub(super) fn allow_request(stack: &str, allow: &[String]) -> UpdateStackPolicyRequest {
@@ -205,7 +202,7 @@ fn replace(
 
     if policy.has_host_access() {
         policy.had_operators = false;
-    } else if operators(&cluster, stack).next().is_some() {
+    } else if operators(tx.view(), stack).next().is_some() {
         // Operators also write through containers and builds, which the store does not record.
         policy.had_operators = true;
     }
@@ -221,8 +218,8 @@ fn replace(
              policy rm'"
         )));
     }
-    update_clients(&mut cluster);
-    Ok(tx.update(cluster)?)
+    tx.update(cluster)?;
+    update_clients(tx)
 }
 
 fn edit(
@@ -297,12 +294,13 @@ fn check_count(noun: &str, count: usize, limit: usize) -> Result<(), ApiError> {
 }
 
 /// Copies into each client what nodes need to know about the policies of its stacks.
-pub(crate) fn update_clients(cluster: &mut Cluster) {
-    for client in &mut cluster.api_clients {
+pub(crate) fn update_clients(tx: &mut Transaction) -> Result<(), ApiError> {
+    let view = tx.view().clone();
+    Ok(tx.update_clients(|client| {
         let mut images = BTreeSet::new();
         client.host_stacks.clear();
         for stack in &client.stacks {
-            let Some(policy) = cluster.stack_policies.get(stack) else { continue };
+            let Some(policy) = super::stored(&view, stack) else { continue };
             if policy.admits_operators() {
                 images.extend(policy.values(PermissionKind::Image));
             } else {
@@ -310,5 +308,5 @@ pub(crate) fn update_clients(cluster: &mut Cluster) {
             }
         }
         client.images = images.into_iter().map(str::to_owned).collect();
-    }
+    })?)
 }

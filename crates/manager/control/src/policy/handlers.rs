@@ -5,7 +5,7 @@ use swarm_raft_store::View;
 use swarm_rpc::prelude::*;
 
 use super::{change, trust};
-use crate::context::{ControlContext, stored_cluster};
+use crate::context::ControlContext;
 use crate::operator::quota;
 
 /// Lists the stored and the built-in policies, with the usage of their quotas.
@@ -14,12 +14,11 @@ pub async fn list(
     _: ListStackPoliciesRequest,
 ) -> Result<ListStackPoliciesResponse, ApiError> {
     let view = context.view().await?;
-    let cluster = stored_cluster(&view)?;
 
     let mut policies = Vec::new();
     for quota in quota::statuses(&view) {
         let stack = quota.stack.clone();
-        let operators = change::operators(cluster, &stack).map(|client| client.name.clone());
+        let operators = change::operators(&view, &stack).map(|client| client.name.clone());
         let policy = super::effective(&view, &stack);
         let remaining = policy.map(|policy| trust::describe_remaining(&view, &stack, policy));
         policies.push(StackPolicyStatus {

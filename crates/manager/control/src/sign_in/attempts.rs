@@ -12,7 +12,7 @@ use swarm_access::error::ApiError;
 use tokio::time::Instant;
 
 const WINDOW: Duration = Duration::from_secs(10 * 60);
-/// Failures from one address in a window.
+/// Failures from one address, or from one known browser, in a window.
 pub(super) const MAX_PER_ADDRESS: u32 = 20;
 /// Failures for one user name in a window. One address alone cannot lock a user out.
 const MAX_PER_USER: u32 = 3 * MAX_PER_ADDRESS;
@@ -24,6 +24,8 @@ pub(super) enum Counter {
     Address(Option<IpAddr>),
     /// The digest of a name. Names without a user count too, so the limit does not reveal users.
     User(String),
+    /// The ID of a known browser, whose attempts have no other counter.
+    Browser(String),
 }
 
 impl Counter {
@@ -37,7 +39,7 @@ impl Counter {
 
     fn limit(&self) -> u32 {
         match self {
-            Self::Address(_) => MAX_PER_ADDRESS,
+            Self::Address(_) | Self::Browser(_) => MAX_PER_ADDRESS,
             Self::User(_) => MAX_PER_USER,
         }
     }
@@ -64,7 +66,8 @@ impl Attempts {
 
         let is_exhausted = |counter: &Counter| match window.counts.get(counter) {
             Some(count) => *count >= counter.limit(),
-            None => window.counts.len() >= MAX_COUNTERS,
+            // Strangers can fill the table. Each browser ID has cost a correct password and its hash.
+            None => window.counts.len() >= MAX_COUNTERS && !matches!(counter, Counter::Browser(_)),
         };
         if counters.iter().any(is_exhausted) {
             let message = "too many failed attempts: try again in ten minutes";

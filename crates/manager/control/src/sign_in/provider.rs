@@ -1,6 +1,6 @@
 //! The identity providers and their rules.
 //!
-//! Each provider has an entry without a credential in `Cluster.api_clients`, which is an operator of
+//! Each provider has an API client without a credential, which is an operator of
 //! all stacks that its rules name. These stacks therefore have a policy, and count as written by
 //! operators, even while nobody is signed in. A sign-in never has to change a policy.
 
@@ -9,14 +9,14 @@ use std::time::SystemTime;
 
 use swarm_access::error::ApiError;
 use swarm_api::time::timestamp;
-use swarm_api::{ApiClient, ClientKind, ClientRole, Cluster, IdentityProvider, SignInRule, name};
-use swarm_raft_store::Transaction;
+use swarm_api::{ApiClient, ClientKind, ClientRole, IdentityProvider, SignInRule, name};
+use swarm_raft_store::{Transaction, View};
 use swarm_rpc::{
     ListIdentityProvidersRequest, ListIdentityProvidersResponse, SetIdentityProviderRequest,
     SetIdentityProviderResponse,
 };
 
-use super::{CENTURY, keys_mut, oidc, remove_orphans};
+use super::{CENTURY, oidc};
 use crate::api_client;
 use crate::context::{ControlContext, stored_cluster};
 
@@ -44,7 +44,7 @@ pub(super) async fn list(
 ) -> Result<ListIdentityProvidersResponse, ApiError> {
     let view = context.view().await?;
     let mut providers = Vec::new();
-    for (_, provider) in stored_cluster(&view)?.identity_providers() {
+    for (_, provider) in view.identity_providers() {
         providers.push(IdentityProvider { client_secret: String::new(), ..provider.clone() });
     }
 
@@ -98,15 +98,11 @@ pub(super) fn store(
     provider: &IdentityProvider,
     now: SystemTime,
 ) -> Result<(), ApiError> {
-    let mut cluster = stored_cluster(tx.view())?.clone();
-    cluster
-        .api_clients
-        .retain(|client| client.kind() != ClientKind::Provider || client.name != provider.name);
-    remove_orphans(&mut cluster);
-
-    check_conflicts(&cluster, provider)?;
-    keys_mut(&mut cluster).providers.insert(id.to_owned(), provider.clone());
-    tx.update(cluster)?;
+    let replaced = tx.view().identity_providers().find(|(_, other)| other.name == provider.name);
+    if let Some(replaced_id) = replaced.map(|(id, _)| id.clone()) {
+        api_client::remove_with_sessions(tx, &replaced_id, now.into())?;
+    }
+    check_conflicts(tx.view(), provider)?;
 
     let stacks: BTreeSet<&String> = provider.rules.iter().flat_map(|rule| &rule.stacks).collect();
     let role = if stacks.is_empty() { ClientRole::Viewer } else { ClientRole::Operator };
@@ -120,18 +116,19 @@ pub(super) fn store(
         expires_at: Some(timestamp(now + CENTURY)),
         ..ApiClient::default()
     };
-    api_client::insert(tx, &entry, &[], now)
+    api_client::insert(tx, &entry, &[], now)?;
+    Ok(tx.put_provider(id, provider.clone())?)
 }
 
 /// Ensures that each code and each token belongs to one provider. With two providers for people,
 /// one could receive the codes of the other (the mix-up attack of RFC 9700, section 4.4).
-fn check_conflicts(cluster: &Cluster, provider: &IdentityProvider) -> Result<(), ApiError> {
-    if !provider.for_jobs && cluster.remote_access().ui_url().is_none() {
+fn check_conflicts(view: &View, provider: &IdentityProvider) -> Result<(), ApiError> {
+    if !provider.for_jobs && stored_cluster(view)?.remote_access().ui_url().is_none() {
         let message = "the web UI has no hostname: run 'swarmctl ui enable HOST' first";
         return Err(ApiError::Conflict(message.into()));
     }
 
-    for (_, other) in cluster.identity_providers() {
+    for (_, other) in view.identity_providers() {
         let is_same_issuer = other.issuer == provider.issuer;
         let reason = match (other.for_jobs, provider.for_jobs) {
             (false, false) => "people already sign in through",

@@ -7,14 +7,15 @@ use swarm_access::error::ApiError;
 use swarm_api::id::random_id;
 use swarm_api::sanitize::escape_single_line;
 use swarm_api::sign_in::CALLBACK_PATH;
-use swarm_api::time::timestamp;
-use swarm_api::{ApiClient, ClientKind, Cluster, IdentityProvider};
+use swarm_api::time::{UnixTime, timestamp};
+use swarm_api::{ApiClient, ClientKind, IdentityProvider};
+use swarm_raft_store::{Transaction, View};
 use swarm_rpc::audit::ObjectName;
 use swarm_rpc::{SignInRequest, SignInResponse};
 
 use super::id_token::{self, LEEWAY_SECS};
 use super::oidc::{self, KeyCache};
-use super::{keys_mut, new_browser_digest, sha256};
+use super::{new_browser_digest, sha256};
 use crate::context::{ControlContext, stored_cluster};
 use crate::{api_client, policy};
 
@@ -36,7 +37,7 @@ pub(super) async fn start(
 ) -> Result<SignInResponse, ApiError> {
     let view = context.view().await?;
     let cluster = stored_cluster(&view)?;
-    let (provider_id, provider) = find_provider(cluster, request)?;
+    let (provider_id, provider) = find_provider(&view, request)?;
 
     // The nonce is the PKCE challenge. A stolen code is therefore useless without the verifier, even
     // if the provider ignores PKCE.
@@ -79,11 +80,11 @@ pub(super) async fn start(
         response.root_ca_pem = issued.root_ca_pem;
     }
 
-    let stored = context.write(|tx| {
-        let mut cluster = stored_cluster(tx.view())?.clone();
-        mark_used(&mut cluster, &token, claims.exp, now)?;
-        add_session(&mut cluster, &client, now)?;
-        Ok(tx.update(cluster)?)
+    // This bypasses the checks of `ControlContext::write`, which concern specs. On a nearly full disk
+    // they would also lock out the admin who could free it.
+    let stored = context.store.transact(now.into(), |tx| {
+        mark_used(tx, &token, claims.exp, now)?;
+        add_session(tx, &client, now)
     });
     stored.await?;
 
@@ -94,14 +95,14 @@ pub(super) async fn start(
 /// A code belongs to the provider for people, and a token only to a provider for jobs. A person's
 /// token can therefore not be presented without its nonce.
 fn find_provider<'a>(
-    cluster: &'a Cluster,
+    view: &'a View,
     request: &SignInRequest,
 ) -> Result<(&'a String, &'a IdentityProvider), ApiError> {
     let found = if request.id_token.is_empty() {
-        cluster.provider_for_people()
+        view.provider_for_people()
     } else {
         let issuer = id_token::unverified_issuer(&request.id_token);
-        let mut providers = cluster.identity_providers();
+        let mut providers = view.identity_providers();
         providers.find(|(_, other)| other.for_jobs && issuer.as_ref() == Some(&other.issuer))
     };
 
@@ -111,29 +112,29 @@ fn find_provider<'a>(
 
 /// Remembers a token until it expires. Fails if it has been used.
 fn mark_used(
-    cluster: &mut Cluster,
+    tx: &mut Transaction,
     token: &str,
     expiry_secs: u64,
     now: SystemTime,
 ) -> Result<(), ApiError> {
     let now_secs = now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs();
-    let used = &mut keys_mut(cluster).used_tokens;
-    used.retain(|_, expiry| now_secs < expiry.saturating_add(2 * LEEWAY_SECS));
-    if used.len() >= MAX_USED_TOKENS {
+    tx.forget_tokens(now_secs.saturating_sub(2 * LEEWAY_SECS))?;
+    if tx.view().used_token_count() >= MAX_USED_TOKENS {
         return Err(too_many_sessions());
     }
 
     // The signature is left out, because anyone can turn an ECDSA signature into another valid one.
     let signed_part = token.rsplit_once('.').map_or(token, |(signed_part, _)| signed_part);
-    match used.insert(sha256(signed_part), expiry_secs) {
-        Some(_) => Err(ApiError::Denied("the ID token was already used: request another".into())),
-        None => Ok(()),
+    if tx.use_token(&sha256(signed_part), expiry_secs)? {
+        Ok(())
+    } else {
+        Err(ApiError::Denied("the ID token was already used: request another".into()))
     }
 }
 
-fn add_session(cluster: &mut Cluster, new: &ApiClient, now: SystemTime) -> Result<(), ApiError> {
+fn add_session(tx: &mut Transaction, new: &ApiClient, now: SystemTime) -> Result<(), ApiError> {
     // A provider gets another ID when its rules change.
-    if !cluster.identity_providers().any(|(id, _)| *id == new.provider_id) {
+    if tx.view().client(&new.provider_id).is_none() {
         return Err(ApiError::Conflict("the provider has just changed: sign in again".into()));
     }
 
@@ -141,21 +142,20 @@ fn add_session(cluster: &mut Cluster, new: &ApiClient, now: SystemTime) -> Resul
     let is_own = |client: &ApiClient| {
         client.provider_id == new.provider_id && client.subject_digest == new.subject_digest
     };
-    let clients = &mut cluster.api_clients;
-    clients.retain(|client| !is_session(client) || !api_client::is_expired(client, now));
+    tx.retain_clients(|client| !is_session(client) || !api_client::is_expired(client, now))?;
 
-    if clients.iter().filter(|client| is_own(client)).count() >= MAX_SESSIONS_PER_SUBJECT
-        && let Some(oldest) = clients.iter().position(is_own)
-    {
-        clients.remove(oldest);
+    let own: Vec<&ApiClient> = tx.view().clients().filter(|client| is_own(client)).collect();
+    let oldest = own.iter().min_by_key(|client| client.created_at.map(UnixTime::from));
+    let evicted = oldest.filter(|_| own.len() >= MAX_SESSIONS_PER_SUBJECT);
+    if let Some(evicted_id) = evicted.map(|client| client.id.clone()) {
+        tx.retain_clients(|client| client.id != evicted_id)?;
     }
-    if clients.iter().filter(|client| is_session(client)).count() >= MAX_SESSIONS {
+    if tx.view().clients().filter(|client| is_session(client)).count() >= MAX_SESSIONS {
         return Err(too_many_sessions());
     }
 
-    clients.push(new.clone());
-    policy::change::update_clients(cluster);
-    Ok(())
+    tx.put_client(new.clone())?;
+    policy::change::update_clients(tx)
 }
 
 fn too_many_sessions() -> ApiError {

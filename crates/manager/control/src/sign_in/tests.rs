@@ -1,9 +1,14 @@
+mod known_browsers;
+mod migration;
+mod revocation;
+mod second_factors;
+
 use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair};
 use jsonwebtoken::jwk::{Jwk, JwkSet};
 use jsonwebtoken::{Algorithm, EncodingKey, Header, get_current_timestamp};
 use serde_json::{Value, json};
-use swarm_api::{ApiClient, ClientRole, IdentityProvider, SignInRule};
+use swarm_api::{ApiClient, ClientRole, Cluster, IdentityProvider, SignInRule};
 use swarm_controller::clock::Clock;
 use swarm_rpc::{InviteUserRequest, RemoveApiClientRequest, ResetUserRequest};
 use tonic::Code;
@@ -29,6 +34,27 @@ async fn sign_in(
 
     let result = service.sign_in(request).await;
     (result.map(|response| response.into_inner().client.unwrap()), audit.get().to_owned())
+}
+
+async fn respond(
+    service: &SignInService,
+    request: SignInRequest,
+) -> Result<SignInResponse, Status> {
+    service.sign_in(Request::new(request)).await.map(Response::into_inner)
+}
+
+fn clients(service: &SignInService) -> Vec<ApiClient> {
+    service.context.store.view().clients().cloned().collect()
+}
+
+/// Stores the provider for jobs, and returns its signing key.
+async fn add_job_provider(service: &SignInService) -> Issuer {
+    let issuer = Issuer::new();
+    let provider = job_provider();
+    let now = service.context.clock.system_time();
+    service.context.write(|tx| provider::store(tx, "p1", &provider, now)).await.unwrap();
+    service.keys.insert(&provider.jwks_url, issuer.keys());
+    issuer
 }
 
 fn with_password(user: &str, password: &str) -> SignInRequest {
@@ -90,6 +116,45 @@ async fn invitation_expires() {
 }
 
 #[tokio::test]
+async fn link_can_be_checked_without_using_it() {
+    let mut service = service().await;
+    let link = invite(&service).await;
+    assert!(respond(&service, with_link(&link, "")).await.unwrap().client.is_none());
+    let status = async |service: &SignInService| {
+        let response = people::list(&service.context, Default::default()).await.unwrap();
+        response.people[0].status()
+    };
+    assert_eq!(status(&service).await, "invited");
+
+    let later = service.context.clock.system_time() + Duration::from_secs(3 * 24 * 3600);
+    service.context.clock = Clock::new(move || later);
+    let error = respond(&service, with_link(&link, "")).await.unwrap_err();
+    assert_eq!(error.code(), Code::PermissionDenied);
+    assert_eq!(status(&service).await, "invitation expired");
+}
+
+#[tokio::test]
+async fn invitation_explains_an_email_address_and_an_unknown_stack() {
+    let service = service().await;
+    let request = InviteUserRequest { name: "ann@example.com".into(), ..Default::default() };
+    let error = user::invite(&service.context, request).await.unwrap_err();
+    assert!(error.to_string().contains("cannot be an email address"), "{error}");
+
+    let request = InviteUserRequest {
+        name: "ann".into(),
+        role: ClientRole::Operator.into(),
+        stacks: vec!["shpo".into()],
+        ..Default::default()
+    };
+    let notes = user::invite(&service.context, request).await.unwrap().notes;
+    assert!(notes[1].starts_with("Stack shpo does not exist yet"), "{notes:?}");
+
+    let request = RemoveApiClientRequest { client: "ann".into() };
+    let notes = api_client::remove(&service.context, request).await.unwrap().notes;
+    assert!(notes[0].contains("swarmctl stack policy rm shpo"), "{notes:?}");
+}
+
+#[tokio::test]
 async fn reset_and_removal_end_passwords_links_and_sessions() {
     let service = service().await;
     let link = invite(&service).await;
@@ -97,12 +162,12 @@ async fn reset_and_removal_end_passwords_links_and_sessions() {
 
     let request = ResetUserRequest { name: "ann".into() };
     let link = user::reset(&service.context, request).await.unwrap().link;
-    assert_ne!(stored(&service).api_clients[0].digest, user.digest);
+    assert_ne!(clients(&service)[0].digest, user.digest);
     sign_in(&service, with_password("ann", PASSWORD)).await.0.unwrap_err();
 
     remove(&service, "ann").await;
     sign_in(&service, with_link(&link, PASSWORD)).await.0.unwrap_err();
-    assert!(keys_mut(&mut stored(&service)).users.is_empty());
+    assert!(service.context.store.view().credential(&user.id).is_none());
 }
 
 #[tokio::test]
@@ -241,11 +306,7 @@ fn rejects_rules_that_strangers_could_match() {
 #[tokio::test]
 async fn job_token_works_once_and_its_session_ends_with_the_provider() {
     let service = service().await;
-    let issuer = Issuer::new();
-    let provider = job_provider();
-    let now = service.context.clock.system_time();
-    service.context.write(|tx| provider::store(tx, "p1", &provider, now)).await.unwrap();
-    service.keys.insert(&provider.jwks_url, issuer.keys());
+    let issuer = add_job_provider(&service).await;
     assert!(stored(&service).stack_policies["shop"].had_operators);
 
     let foreign = issuer.sign(&json!({"repository_id": "8"}));
@@ -263,7 +324,7 @@ async fn job_token_works_once_and_its_session_ends_with_the_provider() {
         assert!(status.message().contains("already used"), "{status}");
     }
 
-    assert_eq!(stored(&service).api_clients.len(), 2);
+    assert_eq!(clients(&service).len(), 2);
     remove(&service, "ci").await;
-    assert!(stored(&service).api_clients.is_empty());
+    assert!(clients(&service).is_empty());
 }

@@ -38,7 +38,7 @@ fn create_request(name: &str) -> CreateApiClientRequest {
 }
 
 fn stored_clients(context: &ControlContext) -> Vec<ApiClient> {
-    context.store.view().cluster().unwrap().api_clients.clone()
+    context.store.view().clients().cloned().collect()
 }
 
 #[tokio::test]
@@ -76,10 +76,8 @@ async fn retried_create_reissues_valid_certificate() {
 async fn reuses_expired_name_and_limits_validity() {
     let context = context_with_root().await;
     api_client::create(&context, create_request("ci")).await.unwrap();
-    change_cluster(&context, |cluster| {
-        cluster.api_clients[0].expires_at = Some(Default::default())
-    })
-    .await;
+    let expire = |client: &mut ApiClient| client.expires_at = Some(Default::default());
+    context.write(|tx| Ok(tx.update_clients(expire)?)).await.unwrap();
     api_client::create(&context, create_request("ci")).await.unwrap();
     assert_eq!(stored_clients(&context).len(), 1);
     for validity in [None, Some(to_proto(Duration::from_secs(20 * 365 * 24 * 3600)))] {

@@ -73,6 +73,8 @@ impl Affected {
             self.record_cluster(view, cluster, change.old());
         } else if let Some(volume) = change.object::<Volume>() {
             self.record_volume(volume, change.action, change.old());
+        } else if change.is_account() {
+            self.all_sessions = true;
         } else {
             // A network pending deletion is unchanged for the tasks still attached to it.
             let is_network = change.object::<Network>().is_some_and(|n| !n.pending_delete);

@@ -482,7 +482,7 @@ pub(crate) fn session_message(
         issuer: root.map(issuing_digest).unwrap_or_default(),
         data_path_port: cluster.map_or(0, |c| c.data_path_port),
         heartbeat_period: Some(to_proto(heartbeat_period(view))),
-        api_clients: cluster.map(|c| c.api_clients.clone()).unwrap_or_default(),
+        api_clients: view.clients().map(|client| client_for(node, client)).collect(),
         registry,
         registry_caches: cluster.map(|c| c.registry_caches.clone()).unwrap_or_default(),
         default_log_driver: spec.and_then(|spec| spec.default_log_driver.clone()),
@@ -494,9 +494,34 @@ pub(crate) fn session_message(
     })
 }
 
+/// Returns what `node` may know about a client. Managers have the whole store anyway.
+fn client_for(node: &Node, client: &swarm_api::ApiClient) -> swarm_api::ApiClient {
+    let mut client = client.clone();
+    if node.role() != NodeRole::Manager && client.kind() == swarm_api::ClientKind::Session {
+        // The name is often an email address, and so is the subject behind the digest.
+        client.name.clone_from(&client.id);
+        client.subject_digest.clear();
+    }
+    client
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn worker_does_not_learn_who_has_signed_in() {
+        let session = swarm_api::ApiClient {
+            id: "s1".into(),
+            name: "corp:ann@example.com".into(),
+            kind: swarm_api::ClientKind::Session.into(),
+            subject_digest: "digest-of-ann".into(),
+            ..Default::default()
+        };
+
+        let sent = client_for(&Node::default(), &session);
+        assert_eq!((sent.name.as_str(), sent.subject_digest.as_str()), ("s1", ""));
+    }
 
     #[test]
     fn sanitizes_host_routes() {

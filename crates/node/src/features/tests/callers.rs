@@ -78,14 +78,18 @@ async fn add_callers(manager: &Manager) {
         let mut cluster = tx.view().cluster().cloned().unwrap();
         let removed = RemovedNode { node_id: "removed".into(), ..RemovedNode::default() };
         cluster.removed_nodes.push(removed);
-        let roles = [ClientRole::Viewer, ClientRole::Operator, ClientRole::Admin];
-        cluster.api_clients.extend(roles.map(|role| ApiClient {
-            id: role.as_str().into(),
-            name: role.as_str().into(),
-            role: role.into(),
-            ..ApiClient::default()
-        }));
-        tx.update(cluster)
+        tx.update(cluster)?;
+
+        [ClientRole::Viewer, ClientRole::Operator, ClientRole::Admin].into_iter().try_for_each(
+            |role| {
+                tx.put_client(ApiClient {
+                    id: role.as_str().into(),
+                    name: role.as_str().into(),
+                    role: role.into(),
+                    ..ApiClient::default()
+                })
+            },
+        )
     });
     result.await.unwrap();
 }
