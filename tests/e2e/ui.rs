@@ -382,7 +382,7 @@ fn browser_deploys_debugs_rolls_back_and_restores_application() {
 }
 
 #[test]
-#[ignore = "needs root, browser, chromium"]
+#[ignore = "needs root, browser, chromium, oathtool"]
 fn browser_accepts_invitation_and_signs_in() {
     isolate_network();
     let cluster = Cluster::with_flags(1, 0, "--ui-addr 0.0.0.0:8443");
@@ -391,8 +391,7 @@ fn browser_accepts_invitation_and_signs_in() {
     Outcome::run(cluster.shell_command("m1", create).current_dir(home.path())).ok();
     let file = home.path().join("reader.link").display().to_string();
     let address = format!("https://{}:8443/", cluster.address("m1"));
-    run_browser("login", &address, &[&file], |action| {
-        assert_eq!(action, "remove-user");
-        cluster.ctl("m1", &["user", "rm", "reader"]).ok();
+    run_browser("login", &address, &[&file], |command| {
+        cluster.ctl("m1", &command.split(' ').collect::<Vec<_>>()).ok();
     });
 }

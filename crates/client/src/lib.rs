@@ -125,6 +125,7 @@ pub mod log_tail;
 pub mod migration;
 pub mod operation;
 pub mod pages;
+pub mod people;
 pub mod rollout;
 pub mod ssh;
 pub mod stack;

@@ -224,7 +224,7 @@ pub fn usage_page() -> Html {
 
 /// Renders a simple message page, for example for not found or access denied.
 pub fn message_page(title: &str, text: &str) -> String {
-    minimal_page(title, &html! { p { (text) } })
+    minimal_page(title, &html! { p { (text) } p { a href="/" { "Go to the start page" } } })
 }
 
 /// Renders a page without the navigation.

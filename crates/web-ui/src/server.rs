@@ -17,7 +17,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::{Duration, SystemTime};
 
 use axum::body::Body;
-use axum::extract::{Extension, Form, Path, Query, Request, State, WebSocketUpgrade};
+use axum::extract::{Extension, Form, Path, Query, State, WebSocketUpgrade};
 use axum::http::header::{CACHE_CONTROL, CONTENT_ENCODING, CONTENT_TYPE};
 use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::{Html, IntoResponse, Response};
@@ -105,7 +105,9 @@ impl Server {
     /// Creates a server. The cluster is not contacted until the first page is requested.
     pub fn new(config: ServerConfig) -> Self {
         let live_views = LiveViews::start(ClusterCache::start(config.connection));
-        let cookie_name = format!("swarm-{}", &random_id()[..8]);
+        // Browsers accept this prefix only over TLS, and never from a sibling hostname.
+        let prefix = if config.authenticator.is_some() { "__Host-" } else { "" };
+        let cookie_name = format!("{prefix}swarm-{}", &random_id()[..8]);
         let ServerConfig { allowed_hosts, deployer, authenticator, .. } = config;
 
         Self(Arc::new(Inner {
@@ -474,7 +476,7 @@ async fn serve_asset(Path(name): Path<String>) -> Result<Response, HttpError> {
     Ok(response)
 }
 
-async fn not_found(_: Request) -> Response {
+async fn not_found() -> Response {
     let text = "The requested page does not exist.";
     (StatusCode::NOT_FOUND, Html(page::message_page("Not found", text))).into_response()
 }

@@ -10,8 +10,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use swarm_api::ApiClient;
 use swarm_api::id::random_id;
+use swarm_api::{ApiClient, ClientKind};
 use swarm_client::Connection;
 use tokio::time::{Instant, sleep};
 
@@ -21,6 +21,8 @@ use crate::permissions::Permissions;
 const TOKEN_LIFETIME: Duration = Duration::from_secs(120);
 /// Inactivity period after which a session expires.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(12 * 60 * 60);
+/// Time after signing in at which even an active session ends, so that a stolen one does too.
+const SESSION_LIFETIME: Duration = Duration::from_secs(24 * 60 * 60);
 /// Maximum number of concurrent sessions.
 const MAX_SESSIONS: usize = 256;
 /// Maximum number of connections per user that the server does not evict when it reaches its
@@ -37,19 +39,30 @@ pub struct User {
     /// Connection that acts on behalf of the user, so that the managers authorize each call.
     pub connection: Connection,
     pub(crate) permissions: Permissions,
+    /// Whether the managers store this sign-in, so that logging out must remove it there.
+    pub(crate) is_stored_session: bool,
     is_revoked: Arc<dyn Fn() -> bool + Send + Sync>,
 }
 
 impl User {
     /// Creates a node's local user, who is an admin and is never revoked.
     pub fn new(name: String, connection: Connection) -> Self {
-        Self { name, connection, permissions: Permissions::admin(), is_revoked: Arc::new(|| false) }
+        Self {
+            name,
+            connection,
+            permissions: Permissions::admin(),
+            is_stored_session: false,
+            is_revoked: Arc::new(|| false),
+        }
     }
 
     /// Creates a user with the name and the role of an API client.
     pub fn for_client(client: ApiClient, connection: Connection) -> Self {
         let permissions = Permissions::of(&client);
-        Self { permissions, ..Self::new(client.name, connection) }
+        // `swarmctl ui` borrows the certificate of a context, which must outlive a logout.
+        let is_stored_session =
+            client.kind() == ClientKind::Session && client.root_ca_digest.is_empty();
+        Self { permissions, is_stored_session, ..Self::new(client.name, connection) }
     }
 
     /// Sets the callback that determines whether the user's access has been revoked.
@@ -172,8 +185,12 @@ impl Sessions {
         }
     }
 
-    /// Opens a session for an authenticated user.
+    /// Opens a session for a user who has signed in. It ends after a day, with its
+    /// streams and terminals.
     pub fn open(&self, user: User) -> Credentials {
+        let ends_at = Instant::now() + SESSION_LIFETIME;
+        let is_revoked = user.is_revoked.clone();
+        let user = user.with_revocation(move || Instant::now() >= ends_at || is_revoked());
         self.0.lock().open(user)
     }
 
@@ -267,6 +284,19 @@ mod tests {
         assert_eq!(sessions.redeem_token(&second), Err(InvalidToken));
         tokio::time::advance(SESSION_TIMEOUT).await;
         assert!(sessions.user(&cookie).is_none());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn activity_does_not_extend_a_session_beyond_its_lifetime() {
+        let sessions = Sessions::default();
+        let cookie = sessions.open(user()).cookie;
+        let streaming = sessions.user(&cookie).unwrap();
+
+        for _ in 0..4 {
+            assert!(sessions.user(&cookie).is_some());
+            tokio::time::advance(SESSION_LIFETIME / 4).await;
+        }
+        assert!((streaming.is_revoked)() && sessions.user(&cookie).is_none());
     }
 
     #[tokio::test]

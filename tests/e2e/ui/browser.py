@@ -6,6 +6,7 @@ Prints cluster commands to stdout for the test harness to execute. Exits with an
 
 import re
 import ssl
+import subprocess
 import sys
 import threading
 from pathlib import Path
@@ -225,8 +226,13 @@ def log_in(page, address, file):
 
 
 def test_login(page, address, file):
-    """Tests an invitation, a password, logout, role enforcement and the removal of the user."""
+    """Tests an invitation, a password, logout, role enforcement, a second factor and the removal of the user."""
+    token = Path(file).read_text().strip().split("#")[1]
     log_in(page, address, file)
+    page.goto(f"{address}login/invitation#{token}")
+    expect(page.get_by_role("alert")).to_contain_text("already used")
+    page.goto(f"{address}servces")
+    click(page, "Go to the start page")
     page.get_by_role("button", name="Log out").click()
     expect(page.get_by_role("heading", name="Sign in")).to_be_visible()
     log_in(page, address, file)
@@ -235,8 +241,59 @@ def test_login(page, address, file):
     expect(page.locator("#overview")).to_contain_text("manager (leader)")
     expect(page.locator(".account")).to_contain_text("reader viewer")
     expect(page.locator("main button[data-action]")).to_have_count(0)
-    notify_harness("remove-user")
+    use_second_factor(page)
+    notify_harness("user rm reader")
     expect(page.get_by_role("heading", name="Sign in")).to_be_visible()
+
+
+def enter_password(page):
+    expect(page.get_by_role("heading", name="Sign in")).to_be_visible()
+    page.get_by_label("Name").fill("reader")
+    page.get_by_label("Password").fill(PASSWORD)
+    click(page, "Sign in")
+
+
+def enter_code(page, code):
+    page.get_by_label("Code", exact=True).fill(code)
+    click(page, "Sign in")
+
+
+def authenticator_code(key, time="now"):
+    return subprocess.run(["oathtool", "--totp", "--base32", f"--now={time}", key], check=True, text=True, capture_output=True).stdout.strip()
+
+
+def set_up_authenticator(page):
+    """Completes the setup that the page shows. Returns the key and the recovery code."""
+    expect(page.locator("#qr-code svg")).to_be_visible()
+    check_accessibility(page)
+    key = page.get_by_label("Key", exact=True).input_value()
+    page.get_by_label("Code from the app").fill(authenticator_code(key))
+    click(page, "Confirm")
+    recovery_code = page.get_by_label("Recovery code").input_value()
+    click(page, "I have saved it")
+    return key, recovery_code
+
+
+def use_second_factor(page):
+    """Starts on the page of a node, to which the setup must return."""
+    notify_harness("user require-second-factor on")
+    enter_password(page)
+    key, recovery_code = set_up_authenticator(page)
+    expect(page.locator("#overview")).to_contain_text("manager (leader)")
+
+    click(page, "Log out")
+    enter_password(page)
+    enter_code(page, authenticator_code(key, "now + 10 minutes"))
+    expect(page.get_by_role("alert")).to_contain_text("The code is wrong")
+    # The code of the setup cannot be used again, and that of the next step is already valid.
+    enter_code(page, authenticator_code(key, "now + 30 seconds"))
+
+    click(page, "Log out")
+    enter_password(page)
+    enter_code(page, recovery_code)
+    assert set_up_authenticator(page)[0] != key
+    click(page, "Cluster", "m1")
+    expect(page.locator("#overview")).to_contain_text("manager (leader)")
 
 
 def benchmark(page, address, file):

@@ -142,6 +142,7 @@ def check_denied(page, node_id):
         "/users/invite": {"name": "other", "role": "admin"},
         "/users/reset": {"name": "admin"},
         "/users/remove?name=admin": {},
+        "/users/second-factor": {"required": "true"},
         "/notifications/create": {"name": "other", "url": "http://localhost", "format": "0"},
     }
     status_js = """async ([path, body]) => (await fetch(path, {

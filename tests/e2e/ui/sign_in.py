@@ -135,6 +135,15 @@ def test_people(issuer):
     assert "corp:bob@example.com" in browser.get("/users").text
     assert Browser().sign_in(**code) == 403
 
+    devices = [Browser(), Browser()]
+    assert [device.sign_in(**device.get_code("bob")) for device in devices] == [200, 200]
+    assert ctl("user ls").count("corp:bob@example.com") == 1
+    browser.post("/logout", {}).raise_for_status()
+    sessions = [line.split()[0] for line in ctl("client ls").splitlines() if "corp:bob" in line]
+    assert len(sessions) == 2 and all(device.is_signed_in() for device in devices)
+    ctl(f"client rm {sessions[0]}")
+    eventually("all of the person's sessions end", lambda: not any(device.is_signed_in() for device in devices))
+
     command = [sys.argv[1], "context", "login", "--no-open", "--ca-file", "ui.pem", "bob", UI]
     with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as login:
         try:

@@ -62,6 +62,7 @@ const TOOLS: &[Tool] = &[
     system("gunicorn", "gunicorn", File("/usr/bin/gunicorn"), "the tutorial's application"),
     system("iptables", "iptables", Binary("iptables-legacy"), "third-party firewall rules"),
     system("mkfs.xfs", "xfsprogs", Binary("mkfs.xfs"), "filesystem with reflinks"),
+    system("oathtool", "oathtool", Binary("oathtool"), "third-party authenticator"),
     system("openssl", "openssl", Binary("openssl"), "third-party TLS client"),
     system("postgresql", "postgresql", File("/usr/lib/postgresql"), "containerized database"),
     system("ps", "procps", Binary("ps"), "process inspection"),

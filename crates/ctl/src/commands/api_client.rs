@@ -8,6 +8,7 @@ use anyhow::Result;
 use clap::{Subcommand, ValueEnum};
 use swarm_api::ClientRole;
 
+pub use self::rm::revoke;
 use crate::client::Client;
 
 /// Subcommands of `client`.
@@ -19,7 +20,7 @@ pub enum ApiClientCommand {
     /// List API clients
     #[command(alias = "list")]
     Ls(ls::LsFlags),
-    /// Revoke API clients and close their connections
+    /// Revoke API clients and close their connections; for a person, end all sessions
     #[command(aliases = ["remove", "revoke"])]
     Rm(rm::RmFlags),
 }

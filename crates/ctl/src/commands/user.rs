@@ -1,17 +1,17 @@
-//! `swarmctl user`: manages the people who sign in to the web UI with a password.
+//! `swarmctl user`: manages the people who sign in.
 
 use std::time::SystemTime;
 
 use anyhow::{Context, Result};
-use clap::{Args, Subcommand};
-use swarm_api::{ApiClient, ClientKind, ClientRole};
+use clap::{Args, Subcommand, ValueEnum};
+use swarm_api::{ClientKind, ClientRole};
+use swarm_client::people;
 use swarm_docker_types::display::format_ago;
-use swarm_rpc::{InviteUserRequest, RemoveApiClientRequest, ResetUserRequest};
+use swarm_rpc::{InviteUserRequest, PersonStatus, RequireSecondFactorRequest, ResetUserRequest};
 
 use crate::client::{Client, call};
-use crate::commands::api_client::Role;
+use crate::commands::api_client::{Role, revoke};
 use crate::commands::cluster::get_cluster;
-use crate::natural_sort::natural_cmp;
 use crate::output::listing::{Column, ListFlags, Listing};
 use crate::output::record::Record;
 use crate::{batch, output};
@@ -22,6 +22,7 @@ const COLUMNS: &[Column] = &[
     ("STACKS", "Stacks"),
     ("STATUS", "Status"),
     ("CREATED", "CreatedAt"),
+    ("SIGN-IN", "Method"),
 ];
 
 /// Subcommands of `user`.
@@ -30,22 +31,36 @@ const COLUMNS: &[Column] = &[
 pub enum UserCommand {
     /// Create a user, and print the link at which the user chooses a password
     Invite(InviteFlags),
-    /// List users
+    /// List users, and the people who have signed in through the identity provider
     #[command(alias = "list")]
     Ls(ListFlags),
-    /// Remove the password of a user, end the user's sessions, and print a new link
+    /// Require a second factor from everyone who signs in with a password
+    RequireSecondFactor {
+        /// Whether it is required. Users without one are signed out, and must set one up
+        #[arg(value_enum, value_name = "STATE")]
+        state: Requirement,
+    },
+    /// Remove the password and second factor of a user, end the user's sessions, and print a new
+    /// link
     Reset {
         /// User name
         #[arg(value_name = "USER")]
         name: String,
     },
-    /// Remove users and end their sessions
+    /// Remove users, and end all sessions of users or of people from the identity provider
     #[command(alias = "remove")]
     Rm {
         /// Users to remove
         #[arg(value_name = "USER", required = true)]
         names: Vec<String>,
     },
+}
+
+/// Argument of `user require-second-factor`.
+#[derive(ValueEnum, Clone, Copy, Debug, PartialEq)]
+pub enum Requirement {
+    On,
+    Off,
 }
 
 #[derive(Args, Debug)]
@@ -71,14 +86,19 @@ impl UserCommand {
             Self::Invite(InviteFlags { role, stack, allow, name }) => {
                 let role = ClientRole::from(role).into();
                 let request = InviteUserRequest { name: name.clone(), role, stacks: stack, allow };
-                print_invitation(&name, &call!(client, invite_user, request)?.link)
+                let response = call!(client, invite_user, request)?;
+                response.notes.iter().for_each(output::diagnostic);
+                print_invitation(&name, &response.link)
             }
             Self::Ls(flags) => list(client, &flags).await,
+            Self::RequireSecondFactor { state } => {
+                require_second_factor(client, state == Requirement::On).await
+            }
             Self::Reset { name } => {
                 let request = ResetUserRequest { name: name.clone() };
                 print_invitation(&name, &call!(client, reset_user, request)?.link)
             }
-            Self::Rm { names } => remove(client, ClientKind::User, "user", &names).await,
+            Self::Rm { names } => remove_people(client, &names).await,
         }
     }
 }
@@ -91,33 +111,59 @@ pub fn print_invitation(name: &str, link: &str) -> Result<()> {
     Ok(output::line(link)?)
 }
 
+async fn require_second_factor(client: &Client, required: bool) -> Result<()> {
+    let response = call!(client, require_second_factor, RequireSecondFactorRequest { required })?;
+
+    if required {
+        output::diagnostic("Signing in with a password now needs a second factor.");
+    } else {
+        output::diagnostic("A second factor is now optional. Users who have one keep it.");
+    }
+    if !response.signed_out.is_empty() {
+        output::diagnostic(format_args!(
+            "These users were signed out, and set one up when they sign in: {}",
+            response.signed_out.join(", ")
+        ));
+    }
+    Ok(())
+}
+
 async fn list(client: &Client, flags: &ListFlags) -> Result<()> {
-    let mut users = get_cluster(client).await?.api_clients;
-    users.retain(|client| client.kind() == ClientKind::User);
-    users.sort_by(|a, b| natural_cmp(&a.name, &b.name));
+    let people = people::list(client).await?.people;
 
     let now = SystemTime::now();
-    let rows = users.iter().map(|user| row(user, now)).collect();
+    let rows = people.iter().map(|person| row(person, now)).collect();
     Listing { columns: COLUMNS, rows, quiet_field: "Name" }.print(flags)
 }
 
-fn row(user: &ApiClient, now: SystemTime) -> Record {
+fn row(person: &PersonStatus, now: SystemTime) -> Record {
+    let client = person.client.as_ref();
     Record::new()
-        .set("Name", &user.name)
-        .set("Role", user.role().as_str())
-        .set("Stacks", user.stacks.join(","))
-        .set("Status", if user.has_password() { "active" } else { "invited" })
-        .set("CreatedAt", format_ago(user.created_at.as_ref(), now))
+        .set("Name", &person.name)
+        .set("Role", client.map_or("visitor", |client| client.role().as_str()))
+        .set("Stacks", client.map(|client| client.stacks.join(",")).unwrap_or_default())
+        .set("Status", person.status())
+        .set("CreatedAt", format_ago(person.created_at.as_ref(), now))
+        .set("Method", person.method())
 }
 
-/// Removes users or identity providers by name. `noun` names the kind in errors.
+/// Removes people by name. Unlike `client rm`, this never removes a certificate or a provider.
+async fn remove_people(client: &Client, names: &[String]) -> Result<()> {
+    let people = people::list(client).await?.people;
+    batch::apply(names, async |name| {
+        let person = people.iter().find(|person| person.name == name);
+        revoke(client, &person.with_context(|| format!("user {name} not found"))?.name).await
+    })
+    .await
+}
+
+/// Removes the clients of a kind by name. `noun` names the kind in errors.
 pub async fn remove(client: &Client, kind: ClientKind, noun: &str, names: &[String]) -> Result<()> {
     let entries = get_cluster(client).await?.api_clients;
     batch::apply(names, async |name| {
         let entry = entries.iter().find(|entry| entry.kind() == kind && entry.name == name);
         let entry = entry.with_context(|| format!("{noun} {name} not found"))?;
-        let request = RemoveApiClientRequest { client: entry.id.clone() };
-        call!(client, remove_api_client, request)
+        revoke(client, &entry.id).await
     })
     .await
 }

@@ -108,12 +108,12 @@ impl engine_proxy_server::EngineProxy for EngineProxyService {
         let mut outbound = Request::new(stream::iter([first_chunk]).chain(remaining));
 
         // The node authorizes and charges the original caller instead of this manager.
-        if let Some(client) = client {
-            Impersonation { client_id: client.id, source_addr }.apply(&mut outbound)?;
+        if let Some(client) = &client {
+            Impersonation { client_id: client.id.clone(), source_addr }.apply(&mut outbound)?;
         }
         if let Some(account) = account {
             let mut headers = std::mem::take(outbound.metadata_mut()).into_headers();
-            account.caller().write_header(&mut headers);
+            budget_owner(account.caller(), client.as_ref()).write_header(&mut headers);
             *outbound.metadata_mut() = MetadataMap::from_headers(headers);
         }
 
@@ -288,6 +288,15 @@ fn no_container_message(view: &View, task: &Task) -> String {
     format!("task {} is not running: {state}{location}{reason}", task.slot_name())
 }
 
+/// Returns the caller that a node charges. Nodes know a session only by its ID, because its name is
+/// often an email address.
+fn budget_owner(caller: &swarm_budget::Caller, client: Option<&ApiClient>) -> swarm_budget::Caller {
+    match client.filter(|client| client.kind() == ClientKind::Session) {
+        Some(session) => swarm_budget::Caller::new(caller.tier, format!("client {}", session.id)),
+        None => caller.clone(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use swarm_api::time::UnixTime;
@@ -372,6 +381,17 @@ mod tests {
         for reference in ["web", "web.1", "t1", "x.t1", "c0ffee"] {
             assert!(resolve_container(&view, reference).is_err(), "{reference}");
         }
+    }
+
+    #[test]
+    fn node_does_not_receive_the_name_of_a_session() {
+        let tier = swarm_budget::Tier::Admin;
+        let caller = swarm_budget::Caller::new(tier, "client corp:ann@example.com");
+        let kind = ClientKind::Session.into();
+        let session = ApiClient { id: "s1".into(), kind, ..ApiClient::default() };
+
+        assert_eq!(budget_owner(&caller, Some(&session)).name, "client s1");
+        assert_eq!(budget_owner(&caller, None), caller);
     }
 
     #[tokio::test]

@@ -12,6 +12,7 @@ use axum::http::uri::Authority;
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use cookie::Cookie;
 use http_body_util::BodyExt;
 
 use super::error::HttpError;
@@ -38,9 +39,12 @@ pub async fn require_auth(
     next: Next,
 ) -> Response {
     let authorized = server.authorize(&mut request);
+    // Scripts show the response to a change as a message, so that response must not be a page.
+    let is_change = request.method() == Method::POST;
     let mut response = match authorized {
         Ok(()) => run_authorized(&server, request, next).await,
-        Err(HttpError(StatusCode::UNAUTHORIZED, _)) => server.login_required().await,
+        Err(HttpError(StatusCode::UNAUTHORIZED, _)) if !is_change => server.login_required().await,
+        Err(HttpError(StatusCode::NOT_FOUND, _)) => super::not_found().await,
         Err(error) => error.into_response(),
     };
 
@@ -115,10 +119,9 @@ fn allows_cookie_only(path: &str) -> bool {
 
 /// Returns the value of a cookie.
 pub fn cookie(headers: &HeaderMap, name: &str) -> Option<String> {
-    let cookies = headers.get_all(COOKIE).iter().filter_map(|value| value.to_str().ok());
-    let mut pairs =
-        cookies.flat_map(|header| header.split(';')).filter_map(|pair| pair.split_once('='));
-    pairs.find(|(key, _)| key.trim() == name).map(|(_, value)| value.trim().to_owned())
+    let values = headers.get_all(COOKIE).iter().filter_map(|value| value.to_str().ok());
+    let mut cookies = values.flat_map(Cookie::split_parse).flatten();
+    cookies.find(|cookie| cookie.name() == name).map(|cookie| cookie.value().to_owned())
 }
 
 impl Server {
@@ -168,12 +171,20 @@ impl Server {
         let session = cookie(headers, &self.0.cookie_name);
         let Some(auth) = session.and_then(|session| self.0.sessions.authenticate(&session, key))
         else {
-            return reject(StatusCode::UNAUTHORIZED, "authentication required");
+            if path == "/logout" {
+                return Ok(());
+            }
+            let message = "your session has ended: reload the page to sign in again";
+            return reject(StatusCode::UNAUTHORIZED, message);
         };
 
         let is_page_load =
             is_safe_method && !headers.contains_key(UPGRADE) && allows_cookie_only(path);
         if !is_page_load && !auth.has_page_key {
+            // Someone has typed an address that is not that of a page.
+            if header_text(headers, "sec-fetch-mode") == Some("navigate") {
+                return Err(HttpError::not_found());
+            }
             return reject(StatusCode::FORBIDDEN, "missing or invalid page key: log in at /login");
         }
 

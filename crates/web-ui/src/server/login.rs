@@ -5,30 +5,47 @@
 //! PKCE verifier, without which the code is useless, so any manager can complete it.
 
 mod pages;
+mod step;
+
+use std::time::Duration;
 
 use axum::extract::{Extension, Form, Query, State};
 use axum::http::header::SET_COOKIE;
-use axum::http::{HeaderMap, StatusCode};
-use axum::response::{Html, IntoResponse, Redirect, Response};
+use axum::http::{HeaderMap, HeaderName, StatusCode};
+use axum::response::{AppendHeaders, Html, IntoResponse, Redirect, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
+use cookie::{Cookie, SameSite};
 use serde::{Deserialize, Serialize};
 use swarm_api::sign_in::CALLBACK_PATH;
+use swarm_client::call;
 use swarm_client::engine::api_path;
-use swarm_rpc::{SignInRequest, SignInResponse};
+use swarm_rpc::{SignInRequest, SignInResponse, SignOutRequest};
+use tokio::time::timeout;
 use tonic::Code;
 
+use self::step::NextStep;
 use super::authenticator::Authenticator;
 use super::error::HttpError;
 use super::{RemoteAddr, Server, auth};
 use crate::page;
 use crate::session::User;
 
+/// Cookie with [`SignInResponse::browser_token`].
+const BROWSER_COOKIE: &str = "__Host-swarm-browser";
+/// The longest lifetime that browsers allow.
+const BROWSER_COOKIE_DAYS: i64 = 400;
+/// Response header with [`SignInResponse::recovery_code`].
+const RECOVERY_CODE_HEADER: HeaderName = HeaderName::from_static("x-swarm-recovery-code");
+/// Maximum time that logging out waits for the managers.
+const SIGN_OUT_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// Returns the routes. Those below `/login` need no session.
 pub(super) fn routes() -> Router<Server> {
     Router::new()
         .route("/login", get(with_token).post(open_session))
         .route("/login/invitation", get(invitation_page))
+        .route("/login/second-factor", get(second_factor_page))
         .route("/login/sso", get(start_single_sign_on))
         .route(CALLBACK_PATH, get(finish_single_sign_on))
         .route("/login/certificate", post(issue_certificate))
@@ -85,6 +102,11 @@ async fn invitation_page() -> Html<String> {
     Html(pages::invitation())
 }
 
+/// `GET /login/second-factor`. It asks for the password even during a session.
+async fn second_factor_page() -> Html<String> {
+    Html(pages::second_factor())
+}
+
 /// The credential of a browser. See [`SignInRequest`].
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -94,22 +116,48 @@ struct SessionForm {
     password: String,
     code: String,
     verifier: String,
+    totp_code: String,
+    recovery_code: String,
+    new_totp_secret: String,
+    set_up_second_factor: bool,
 }
 
-/// `POST /login`. The response body is the page key.
+/// `POST /login`. The response body is the page key, or a [`NextStep`] with the status 202.
 async fn open_session(
     State(server): State<Server>,
     Extension(remote): Extension<RemoteAddr>,
+    headers: HeaderMap,
     Form(form): Form<SessionForm>,
 ) -> Result<Response, HttpError> {
-    let SessionForm { user, invitation, password, code, verifier } = form;
-    let request =
-        SignInRequest { user, invitation, password, code, verifier, ..SignInRequest::default() };
-    let (_, user) = sign_in(&server, request, remote).await?;
+    let request = SignInRequest {
+        user: form.user,
+        invitation: form.invitation,
+        password: form.password,
+        code: form.code,
+        verifier: form.verifier,
+        totp_code: form.totp_code,
+        recovery_code: form.recovery_code,
+        new_totp_secret: form.new_totp_secret,
+        set_up_second_factor: form.set_up_second_factor,
+        browser_token: auth::cookie(&headers, BROWSER_COOKIE).unwrap_or_default(),
+        ..SignInRequest::default()
+    };
+    let response = verify(&server, request, remote).await?;
+    if response.client.is_none() {
+        return Ok((StatusCode::ACCEPTED, Json(NextStep::new(response))).into_response());
+    }
 
-    let session = server.0.sessions.open(user);
-    Ok(([(SET_COOKIE, session_cookie_header(&server, &session.cookie))], session.page_key)
-        .into_response())
+    let session = server.0.sessions.open(wait_for_user(&server, &response, remote).await?);
+    let mut headers = vec![(SET_COOKIE, session_cookie_header(&server, &session.cookie))];
+    if !response.browser_token.is_empty() {
+        let mut browser = new_cookie(&server, BROWSER_COOKIE, &response.browser_token);
+        browser.set_max_age(cookie::time::Duration::days(BROWSER_COOKIE_DAYS));
+        headers.push((SET_COOKIE, browser.to_string()));
+    }
+    if !response.recovery_code.is_empty() {
+        headers.push((RECOVERY_CODE_HEADER, response.recovery_code));
+    }
+    Ok((AppendHeaders(headers), session.page_key).into_response())
 }
 
 /// The credential of `swarmctl context login`. See [`SignInRequest`].
@@ -153,7 +201,8 @@ async fn issue_certificate(
     }
 
     let request = SignInRequest { code, verifier, id_token, csr_der, ..SignInRequest::default() };
-    let (response, user) = sign_in(&server, request, remote).await?;
+    let response = verify(&server, request, remote).await?;
+    let user = wait_for_user(&server, &response, remote).await?;
     Ok(Json(IssuedContext {
         identity: format!("{} ({})", user.name, user.permissions.describe()),
         hosts,
@@ -162,28 +211,34 @@ async fn issue_certificate(
     }))
 }
 
-/// Has the managers verify a credential, and waits until this node accepts its owner.
-async fn sign_in(
+/// Has the managers verify a credential.
+async fn verify(
     server: &Server,
     request: SignInRequest,
     RemoteAddr(remote_addr): RemoteAddr,
-) -> Result<(SignInResponse, User), HttpError> {
-    let authenticator = server.authenticator()?;
-    let response = authenticator.sign_in(request, remote_addr).await.map_err(|status| {
+) -> Result<SignInResponse, HttpError> {
+    server.authenticator()?.sign_in(request, remote_addr).await.map_err(|status| {
         let code = match status.code() {
             Code::ResourceExhausted => StatusCode::TOO_MANY_REQUESTS,
             Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+            Code::InvalidArgument => StatusCode::UNPROCESSABLE_ENTITY,
             _ => StatusCode::FORBIDDEN,
         };
         HttpError(code, status.message().to_owned())
-    })?;
+    })
+}
 
+/// Waits until this node accepts the client that has just signed in.
+async fn wait_for_user(
+    server: &Server,
+    response: &SignInResponse,
+    RemoteAddr(remote_addr): RemoteAddr,
+) -> Result<User, HttpError> {
     let digest = response.client.clone().unwrap_or_default().digest;
-    let Some(user) = authenticator.user(digest, remote_addr).await else {
+    server.authenticator()?.user(digest, remote_addr).await.ok_or_else(|| {
         let message = "this manager is not up to date: sign in again".to_owned();
-        return Err(HttpError(StatusCode::SERVICE_UNAVAILABLE, message));
-    };
-    Ok((response, user))
+        HttpError(StatusCode::SERVICE_UNAVAILABLE, message)
+    })
 }
 
 #[derive(Deserialize)]
@@ -244,16 +299,36 @@ async fn finish_single_sign_on(Query(query): Query<CallbackQuery>) -> Response {
     }
 }
 
-/// `POST /logout`
-async fn log_out(State(server): State<Server>, headers: HeaderMap) -> Response {
+/// `POST /logout`. Also succeeds if the session has already ended.
+async fn log_out(
+    State(server): State<Server>,
+    user: Option<Extension<User>>,
+    headers: HeaderMap,
+) -> Response {
     server.0.sessions.close(&auth::cookie(&headers, &server.0.cookie_name).unwrap_or_default());
-    ([(SET_COOKIE, session_cookie_header(&server, "") + "; Max-Age=0")], "logged out")
-        .into_response()
+
+    // Without its cookie, the stored session is only a row in a list, which expires automatically.
+    if let Some(Extension(user)) = user.filter(|user| user.is_stored_session) {
+        let client = user.connection.client();
+        let removal = async { call!(client, sign_out, SignOutRequest {}) };
+        if !matches!(timeout(SIGN_OUT_TIMEOUT, removal).await, Ok(Ok(_))) {
+            tracing::debug!("failed to remove a session from the list of clients");
+        }
+    }
+
+    let mut removal = new_cookie(&server, &server.0.cookie_name, "");
+    removal.make_removal();
+    ([(SET_COOKIE, removal.to_string())], "logged out").into_response()
 }
 
-/// Returns the `Set-Cookie` value for a session. `Secure` requires TLS. With `SameSite=Strict`, a
-/// link in a chat or an alert would lead to the sign-in page. The cookie alone changes nothing.
+/// Returns the `Set-Cookie` value for a session.
 fn session_cookie_header(server: &Server, value: &str) -> String {
-    let secure = if server.0.authenticator.is_some() { "; Secure" } else { "" };
-    format!("{}={value}; Path=/; HttpOnly; SameSite=Lax{secure}", server.0.cookie_name)
+    new_cookie(server, &server.0.cookie_name, value).to_string()
+}
+
+/// `Secure` requires TLS. With `SameSite=Strict`, a link in a chat or an alert would lead to the
+/// sign-in page. The cookie alone changes nothing.
+fn new_cookie<'a>(server: &Server, name: &'a str, value: &'a str) -> Cookie<'a> {
+    let builder = Cookie::build((name, value)).path("/").http_only(true).same_site(SameSite::Lax);
+    builder.secure(server.0.authenticator.is_some()).build()
 }

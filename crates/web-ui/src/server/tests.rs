@@ -193,10 +193,17 @@ impl Authenticator for AnyCredential {
 
     fn sign_in(
         &self,
-        _: SignInRequest,
+        request: SignInRequest,
         _: Option<SocketAddr>,
     ) -> BoxFuture<'_, Result<SignInResponse, tonic::Status>> {
-        Box::pin(async { Ok(SignInResponse::default()) })
+        let mut response = SignInResponse::default();
+        if request.set_up_second_factor {
+            response.totp_url = "otpauth://totp/ann?secret=AAAA".into();
+        } else {
+            response.client = Some(Default::default());
+            response.browser_token = format!("after-{}", request.browser_token);
+        }
+        Box::pin(async { Ok(response) })
     }
 
     fn user(&self, _: String, _: Option<SocketAddr>) -> BoxFuture<'_, Option<User>> {
@@ -245,6 +252,47 @@ async fn sign_in_rejects_foreign_host_and_origin() {
         );
         assert_eq!(status(&send_raw(&server, request).await), expected, "{path} {host} {origin}");
     }
+}
+
+async fn post_form(server: &Server, path: &str, cookie: &str, body: &str) -> String {
+    let request = format!(
+        "POST {path} HTTP/1.0\r\nHost: m1\r\nOrigin: https://m1\r\nX-Swarm-Page: 1\r\nCookie: {cookie}\r\n\
+         Content-Type: application/x-www-form-urlencoded\r\nContent-Length: {}\r\n\r\n{body}",
+        body.len()
+    );
+    send_raw(server, request).await
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_complete_sign_in_sets_cookies_and_only_for_this_host() {
+    let server = manager_server();
+
+    let step = post_form(&server, "/login", "a=b", "user=ann&set_up_second_factor=true").await;
+    assert_eq!(status(&step), "202");
+    assert!(step.contains("<svg") && !step.contains("set-cookie"), "{step}");
+
+    let response = post_form(&server, "/login", "__Host-swarm-browser=t1", "user=ann").await;
+    let cookies: Vec<&str> =
+        response.lines().filter_map(|line| line.strip_prefix("set-cookie: ")).collect();
+    assert!(cookies[1].starts_with("__Host-swarm-browser=after-t1;"), "{response}");
+    for cookie in cookies {
+        let parts = ["__Host-swarm-", "; HttpOnly", "; Secure", "; Path=/"];
+        assert!(parts.iter().all(|part| cookie.contains(part)), "{cookie}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn ended_session_and_mistyped_address_are_explained() {
+    let server = manager_server();
+    assert_eq!(status(&post_form(&server, "/logout", "a=b", "").await), "200");
+    let change = post_form(&server, "/users/invite", "a=b", "").await;
+    assert!(change.ends_with("reload the page to sign in again"), "{change}");
+
+    let session = server.0.sessions.open(test_server().1);
+    let cookie = format!("Cookie: {}={}", server.0.cookie_name, session.cookie);
+    let headers = format!("Host: m1\r\n{cookie}\r\nSec-Fetch-Mode: navigate\r\n");
+    let page = send_request(&server, "GET", "/servces", &headers).await;
+    assert!(status(&page) == "404" && page.contains("href=\"/\""), "{page}");
 }
 
 #[tokio::test(start_paused = true)]

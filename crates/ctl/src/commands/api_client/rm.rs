@@ -4,8 +4,8 @@ use anyhow::Result;
 use clap::Args;
 use swarm_rpc::RemoveApiClientRequest;
 
-use crate::batch;
 use crate::client::{Client, call};
+use crate::{batch, output};
 
 #[derive(Args, Debug)]
 pub struct RmFlags {
@@ -17,10 +17,13 @@ pub struct RmFlags {
 impl RmFlags {
     /// Removes the clients.
     pub async fn run(self, client: &Client) -> Result<()> {
-        batch::apply(&self.clients, async |name| {
-            let request = RemoveApiClientRequest { client: name.to_owned() };
-            call!(client, remove_api_client, request)
-        })
-        .await
+        batch::apply(&self.clients, async |name| revoke(client, name).await).await
     }
+}
+
+/// Removes the client, person or provider with this ID or name, and prints what remains.
+pub async fn revoke(client: &Client, reference: &str) -> Result<()> {
+    let request = RemoveApiClientRequest { client: reference.to_owned() };
+    call!(client, remove_api_client, request)?.notes.iter().for_each(output::diagnostic);
+    Ok(())
 }

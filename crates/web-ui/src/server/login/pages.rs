@@ -13,6 +13,28 @@ pub fn sign_in(single_sign_on: Option<&SingleSignOn>) -> String {
         @if single_sign_on.is_some() {
             button #sso type="button" { "Continue with single sign-on" }
         }
+        (name_and_password())
+        button.primary type="submit" { "Sign in" }
+        p.muted { "If you have forgotten your password, ask an admin to reset it." }
+        p { a href="/login/second-factor" { "Set up a second factor" } }
+    };
+    form_page("Sign in to Swarm", "password", &fields)
+}
+
+/// Renders the form with which a user adds a second factor that the cluster does not require.
+pub fn second_factor() -> String {
+    let fields = html! {
+        p { "After this, signing in also needs a code from an authenticator app." }
+        input type="hidden" name="set_up_second_factor" value="true";
+        (name_and_password())
+        button.primary type="submit" { "Continue" }
+        p { a href="/" { "Cancel" } }
+    };
+    form_page("Set up a second factor", "password", &fields)
+}
+
+fn name_and_password() -> Html {
+    html! {
         label {
             "Name"
             input name="user" required autocomplete="username" autocapitalize="none"
@@ -22,10 +44,37 @@ pub fn sign_in(single_sign_on: Option<&SingleSignOn>) -> String {
             "Password"
             input type="password" name="password" required autocomplete="current-password";
         }
-        button.primary type="submit" { "Sign in" }
-        p.muted { "If you have forgotten your password, ask an admin to reset it." }
-    };
-    form_page("Sign in to Swarm", "password", &fields)
+    }
+}
+
+/// Renders the forms that can follow a password. The script replaces the form's fields with them.
+fn later_steps() -> Html {
+    html! {
+        template #code-step {
+            p { "Enter the code from your authenticator app. If you have lost it, enter your recovery code." }
+            label {
+                "Code"
+                input name="totp_code" required autocomplete="one-time-code" autocapitalize="none"
+                    spellcheck="false";
+            }
+            button.primary type="submit" { "Sign in" }
+        }
+        template #setup-step {
+            p { "Scan this image with an authenticator app, or type the key into the app." }
+            div #qr-code role="img" aria-label="QR image for an authenticator app" {}
+            label { "Key" input name="new_totp_secret" readonly; }
+            label {
+                "Code from the app"
+                input name="totp_code" required autocomplete="one-time-code" inputmode="numeric";
+            }
+            button.primary type="submit" { "Confirm" }
+        }
+        template #recovery-step {
+            p { "If you lose the app, this code lets you set up another. Save it now: it is not shown again." }
+            label { "Recovery code" input #recovery-code readonly; }
+            button.primary type="submit" { "I have saved it" }
+        }
+    }
 }
 
 /// Renders the form in which an invited user chooses a password.
@@ -60,6 +109,7 @@ fn form_page(title: &str, step: &str, fields: &Html) -> String {
             p.danger role="alert" {}
             (fields)
         }
+        (later_steps())
         script src=(asset::url("login.js")) defer {}
     };
     minimal_page(title, &content)

@@ -1,6 +1,7 @@
 //! API clients. The browser generates the key of a new client and assembles its context file, so
 //! the key is never sent.
 
+use std::cmp::Reverse;
 use std::time::{Duration, SystemTime};
 
 use axum::extract::{Form, Query};
@@ -8,7 +9,7 @@ use maud::{Html, html};
 use serde::Deserialize;
 use swarm_api::natural_sort::natural_cmp;
 use swarm_api::time::{to_nanos, to_proto, unix_nanos};
-use swarm_api::{ApiClient, ClientRole};
+use swarm_api::{ApiClient, ClientKind, ClientRole};
 use swarm_client::call;
 use swarm_client::config::context::{Context as ClientContext, TlsFiles};
 use swarm_client::endpoint::manager_endpoints;
@@ -29,23 +30,39 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 /// Remaining validity below which the expiry is highlighted.
 const EXPIRY_WARNING: Duration = Duration::from_secs(14 * 24 * 60 * 60);
 
-/// Renders the clients.
+/// The consequence of revoking someone who signs in through an identity provider.
+pub const REVOKED_PERSON: &str = "All sessions of this person end immediately, on every device. To \
+    prevent another sign-in, also remove the access at the identity provider.";
+
+/// Renders the clients, with one row for all sessions of a person.
 pub async fn list(context: Context) -> Panel {
     let response = call!(context.client, get_cluster, GetClusterRequest {})?;
-    let mut clients = response.cluster.unwrap_or_default().api_clients;
-    clients.retain(ApiClient::is_listed);
-    clients.sort_by(|a, b| natural_cmp(&a.name, &b.name));
+    let cluster = response.cluster.unwrap_or_default();
+    let nodes: Vec<_> = context.cluster().sorted_nodes().into_iter().cloned().collect();
+    let (_, is_listening) = manager_endpoints(&nodes, &cluster.remote_access());
+    let clients = listed(cluster.api_clients);
 
-    let own_id = response.caller.unwrap_or_default().id;
+    let own_name = response.caller.unwrap_or_default().name;
     let is_admin = context.permissions.is_admin();
-    let rows = clients.iter().map(|client| row(client, client.id == own_id, is_admin));
+    let rows = clients.iter().map(|client| row(client, client.name == own_name, is_admin));
     let headers = ["Client", "Role", "Can change", "Created", "Expires", ACTIONS];
     let command = "swarmctl client create --role viewer anna";
     Ok(fragment_response(html! {
-        div.actions { @if is_admin { (create_button()) } }
+        div.actions { @if is_admin { (create_button(is_listening)) } }
         @if clients.is_empty() { (empty("No clients yet. To create one:", command)) }
         @else { (table(headers, rows)) }
     }))
+}
+
+/// Returns the certificates, and the newest session of each person or job unless it has expired.
+fn listed(mut clients: Vec<ApiClient>) -> Vec<ApiClient> {
+    let is_session = |client: &ApiClient| client.kind() == ClientKind::Session;
+    clients.retain(|client| client.is_listed() && !(is_session(client) && client.expired));
+
+    clients.sort_by_key(|client| Reverse(client.created_at.as_ref().map(to_nanos)));
+    clients.sort_by(|a, b| natural_cmp(&a.name, &b.name));
+    clients.dedup_by(|a, b| a.name == b.name && a.subject_digest == b.subject_digest);
+    clients
 }
 
 fn row(client: &ApiClient, is_own: bool, is_admin: bool) -> [Html; 6] {
@@ -82,6 +99,8 @@ fn expiry(client: &ApiClient, now: SystemTime) -> Html {
 fn revoke_button(client: &ApiClient, is_own: bool) -> Html {
     let consequence = if is_own {
         "This is your own client. You will lose access to the cluster immediately."
+    } else if client.kind() == ClientKind::Session {
+        REVOKED_PERSON
     } else {
         "The client will lose access immediately. This cannot be undone."
     };
@@ -90,7 +109,7 @@ fn revoke_button(client: &ApiClient, is_own: bool) -> Html {
     ConfirmButton { verb: "Revoke", ..ConfirmButton::remove(&object, url, consequence) }.render()
 }
 
-fn create_button() -> Html {
+fn create_button(is_listening: bool) -> Html {
     let roles = html! {
         select name="role" {
             option value="viewer" { "Viewer: read-only" }
@@ -103,6 +122,12 @@ fn create_button() -> Html {
     let url = "/clients/create".to_owned();
     FormButton { verb: "Add client", title: "Add a client", url, class: "primary" }.render(&html! {
         p { "Your browser generates the key and saves it in a context file. Keep it private." }
+        @if !is_listening {
+            p.notice.warning {
+                "No manager accepts remote clients, so the client cannot connect until you run "
+                code { "swarmctl cluster update --remote-api on" } "."
+            }
+        }
         (required_field("Name", "name", ""))
         (field("Role", "", &roles))
         (optional_field("Stacks", "stacks", "Required for an operator, as in: shop, blog"))

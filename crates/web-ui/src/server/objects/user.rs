@@ -7,16 +7,20 @@ use axum::response::Response;
 use axum::routing::{get, post};
 use maud::{Html, html};
 use serde::Deserialize;
-use swarm_api::natural_sort::natural_cmp;
-use swarm_api::{ApiClient, ClientKind, ClientRole};
-use swarm_client::call;
-use swarm_rpc::{GetClusterRequest, InviteUserRequest, RemoveApiClientRequest, ResetUserRequest};
+use swarm_api::ClientRole;
+use swarm_client::{call, people};
+use swarm_rpc::{
+    GetClusterRequest, InviteUserRequest, PersonStatus, RemoveApiClientRequest,
+    RequireSecondFactorRequest, ResetUserRequest,
+};
 
+use super::api_client::{REVOKED_PERSON, split_list};
 use super::context::{Context, Panel, Target};
 use super::control::{
-    ConfirmButton, FormButton, action_url, field, optional_field, required_field,
+    ConfirmButton, FormButton, action_url, checkbox, field, optional_field, required_field,
 };
 use super::table::{ACTIONS, ago, empty, table, text};
+use crate::cluster::stack_name;
 use crate::page::{self, Layout};
 use crate::permissions::Permissions;
 use crate::server::error::HttpError;
@@ -31,6 +35,7 @@ pub fn routes() -> Router<Server> {
         .route("/users/invite", post(invite))
         .route("/users/reset", post(reset))
         .route("/users/remove", post(remove))
+        .route("/users/second-factor", post(require_second_factor))
 }
 
 async fn frame(
@@ -40,10 +45,7 @@ async fn frame(
 ) -> Response {
     let main = html! {
         div.page-header { h1 { "Users" } (page::list_filter()) }
-        p.hint {
-            "People who sign in with a password. Those who use single sign-on are listed under "
-            a href="/clients" { "Clients" } " while they are signed in."
-        }
+        p.hint { "People who sign in with a password, or have recently used single sign-on." }
         div.object-panel data-load="/panel/users" data-interval="15" {}
     };
 
@@ -58,32 +60,64 @@ async fn frame(
 }
 
 async fn list(context: Context) -> Panel {
-    let response = call!(context.client, get_cluster, GetClusterRequest {})?;
-    let mut users = response.cluster.unwrap_or_default().api_clients;
-    users.retain(|client| client.kind() == ClientKind::User);
-    users.sort_by(|a, b| natural_cmp(&a.name, &b.name));
+    let response = people::list(&context.client).await?;
+    let caller = call!(context.client, get_cluster, GetClusterRequest {})?.caller;
 
-    let own_id = response.caller.unwrap_or_default().id;
-    let rows = users.iter().map(|user| row(user, &own_id, &context.permissions));
-    let headers = ["User", "Role", "Status", "Created", ACTIONS];
+    let own_name = caller.unwrap_or_default().name;
+    let is_admin = context.permissions.is_admin();
+    let rows = response.people.iter().map(|person| row(person, person.name == own_name, is_admin));
+    let headers = ["User", "Role", "Status", "Sign-in", "Created", ACTIONS];
     let command = "swarmctl ui enable swarm.example.com";
     Ok(fragment_response(html! {
-        div.actions { @if context.permissions.is_admin() { (invite_button()) } }
-        @if users.is_empty() { (empty("No users yet. To let your team sign in:", command)) }
+        div.actions {
+            @if is_admin { (invite_button()) (requirement_button(response.requires_second_factor)) }
+        }
+        @if response.people.is_empty() { (empty("No users yet. To let your team sign in:", command)) }
         @else { (table(headers, rows)) }
     }))
 }
 
-fn row(user: &ApiClient, own_id: &str, viewer: &Permissions) -> [Html; 5] {
-    // Admins who reset themselves would be signed out before they have read the link.
-    let is_own = user.id == own_id;
+fn row(person: &PersonStatus, is_own: bool, is_admin: bool) -> [Html; 6] {
+    let role = person.client.as_ref().map(|client| Permissions::of(client).describe());
     [
-        html! { (user.name) @if is_own { " " span.badge.info { "you" } } },
-        text(&Permissions::of(user).describe()),
-        text(if user.has_password() { "active" } else { "invited" }),
-        ago(user.created_at.as_ref()),
-        html! { @if viewer.is_admin() && !is_own { (reset_button(user)) (remove_button(user)) } },
+        html! { (person.name) @if is_own { " " span.badge.info { "you" } } },
+        text(role.as_deref().unwrap_or("visitor")),
+        html! { span.warning[person.invitation_expired] { (person.status()) } },
+        text(person.method()),
+        ago(person.created_at.as_ref()),
+        actions(person, is_own, is_admin),
     ]
+}
+
+fn actions(person: &PersonStatus, is_own: bool, is_admin: bool) -> Html {
+    // Admins who reset themselves would be signed out before they have read the link.
+    let may_manage = is_admin && !is_own;
+    let may_set_up = is_own && person.has_second_factor == Some(false);
+    let is_user = person.user().is_some();
+    html! {
+        @if may_set_up { a href="/login/second-factor" { "Set up a second factor" } }
+        @if may_manage && is_user { (reset_button(person)) (remove_button(person)) }
+        @if may_manage && !is_user { (revoke_button(person)) }
+    }
+}
+
+fn requirement_button(is_required: bool) -> Html {
+    let (verb, consequence) = if is_required {
+        ("Make second factor optional", "Users who have a second factor keep it.")
+    } else {
+        (
+            "Require second factor",
+            "Users without one, which may include you, are signed out. They set one up when they \
+             sign in again.",
+        )
+    };
+    let required = if is_required { "false" } else { "true" };
+
+    let url = "/users/second-factor".to_owned();
+    FormButton { verb, title: verb, url, class: "" }.render(&html! {
+        p { (consequence) }
+        input type="hidden" name="required" value=(required);
+    })
 }
 
 fn invite_button() -> Html {
@@ -103,23 +137,33 @@ fn invite_button() -> Html {
         (required_field("Name", "name", ""))
         (field("Role", "", &roles))
         (optional_field("Stacks", "stacks", "Required for an operator, as in: shop, blog"))
+        (checkbox("The operator creates a stack that does not exist yet", "new_stack"))
         (optional_field("Permissions", "allow", permissions_hint))
     })
 }
 
-fn reset_button(user: &ApiClient) -> Html {
+fn reset_button(user: &PersonStatus) -> Html {
     let title = format!("Reset the password of {}", user.name);
     let url = "/users/reset".to_owned();
     FormButton { verb: "Reset password", title: &title, url, class: "" }.render(&html! {
-        p { "The user is signed out, and you get a link at which the user chooses a new password." }
+        p {
+            "The user is signed out and loses the second factor. You get a link at which the user "
+            "chooses a new password."
+        }
         input type="hidden" name="name" value=(user.name);
     })
 }
 
-fn remove_button(user: &ApiClient) -> Html {
+fn remove_button(user: &PersonStatus) -> Html {
     let object = format!("user {}", user.name);
     let url = action_url(["users", "remove"], &user.id, "");
     ConfirmButton::remove(&object, url, "The user is signed out immediately.").render()
+}
+
+fn revoke_button(person: &PersonStatus) -> Html {
+    let object = format!("user {}", person.name);
+    let url = action_url(["users", "remove"], &person.id, "");
+    ConfirmButton { verb: "Revoke", ..ConfirmButton::remove(&object, url, REVOKED_PERSON) }.render()
 }
 
 #[derive(Default, Deserialize)]
@@ -131,6 +175,8 @@ struct UserForm {
     stacks: String,
     /// Permissions, in the same format.
     allow: String,
+    /// Confirms that a stack which does not exist is not a typing error.
+    new_stack: bool,
 }
 
 /// Creates a user, and returns the invitation link.
@@ -138,13 +184,26 @@ async fn invite(context: Context, Form(form): Form<UserForm>) -> Result<String, 
     let Some(role) = ClientRole::from_name(&form.role) else {
         return Err(HttpError::invalid("the role must be viewer, operator or admin".to_owned()));
     };
-    let request = InviteUserRequest {
-        name: form.name,
-        role: role.into(),
-        stacks: super::api_client::split_list(&form.stacks),
-        allow: super::api_client::split_list(&form.allow),
-    };
+    let stacks = split_list(&form.stacks);
+    if role == ClientRole::Operator && !form.new_stack {
+        check_stacks_exist(&context, &stacks)?;
+    }
+
+    let allow = split_list(&form.allow);
+    let request = InviteUserRequest { name: form.name, role: role.into(), stacks, allow };
     Ok(call!(context.client, invite_user, request)?.link)
+}
+
+fn check_stacks_exist(context: &Context, stacks: &[String]) -> Result<(), HttpError> {
+    let cluster = context.cluster();
+    let exists =
+        |stack: &str| cluster.services.values().any(|service| stack_name(service) == stack);
+    match stacks.iter().find(|stack| !exists(stack)) {
+        Some(stack) => Err(HttpError::invalid(format!(
+            "stack {stack} does not exist: correct the name, or confirm that the operator creates it"
+        ))),
+        None => Ok(()),
+    }
 }
 
 /// Removes the password of a user, and returns the invitation link.
@@ -154,6 +213,20 @@ async fn reset(context: Context, Form(form): Form<UserForm>) -> Result<String, H
 }
 
 async fn remove(context: Context, Query(target): Query<Target>) -> Result<String, HttpError> {
-    call!(context.client, remove_api_client, RemoveApiClientRequest { client: target.name })?;
-    Ok("Removed the user".to_owned())
+    let request = RemoveApiClientRequest { client: target.name };
+    let notes = call!(context.client, remove_api_client, request)?.notes;
+    Ok([vec!["Removed the user.".to_owned()], notes].concat().join(" "))
+}
+
+#[derive(Deserialize)]
+struct RequirementForm {
+    required: bool,
+}
+
+async fn require_second_factor(
+    context: Context,
+    Form(RequirementForm { required }): Form<RequirementForm>,
+) -> Result<String, HttpError> {
+    call!(context.client, require_second_factor, RequireSecondFactorRequest { required })?;
+    Ok(format!("A second factor is now {}", if required { "required" } else { "optional" }))
 }
