@@ -108,6 +108,9 @@ impl LogQuery {
             streams.push(LogStream::Stderr.into());
         }
 
+        // Docker takes the tail first, and accepts a reversed range.
+        let until = self.until.filter(|until| self.tail < 0 && self.since <= Some(*until));
+
         LogOptions {
             follow: self.follow,
             tail: self.tail,
@@ -115,7 +118,8 @@ impl LogQuery {
             streams,
             include_replaced: true,
             details: self.details,
-            access_log: false,
+            until: until.map(from_nanos),
+            ..LogOptions::default()
         }
     }
 }
@@ -347,7 +351,7 @@ mod tests {
 
     fn part(task: &str, data: &str, partial: bool) -> LogMessage {
         let (task_id, node_id, service_id) = (task.to_owned(), "n".into(), "s".into());
-        let context = Some(LogContext { task_id, node_id, service_id });
+        let context = Some(LogContext { task_id, node_id, service_id, ..Default::default() });
         let stream = LogStream::Stderr.into();
         LogMessage { context, stream, data: data.into(), partial, ..LogMessage::default() }
     }
@@ -427,7 +431,11 @@ mod tests {
         for task in 0..200 {
             let empty = part(&task.to_string(), "", true);
             let messages = vec![LogMessage { attributes: attributes.clone(), ..empty }];
-            let batch = swarm_rpc::SubscribeLogsMessage { messages, read_errors: vec!["e".into()] };
+            let batch = swarm_rpc::SubscribeLogsMessage {
+                messages,
+                read_errors: vec!["e".into()],
+                ..Default::default()
+            };
             lines.push_batch(batch, &mut Vec::new());
         }
 

@@ -23,6 +23,7 @@ mod image_volumes;
 mod ipc;
 mod lifecycle;
 mod local_data;
+mod log_retention;
 mod log_urls;
 mod logs;
 mod masked_paths;
@@ -54,6 +55,7 @@ pub use events::{ContainerAction, ContainerEvent};
 pub use exec::{Session, SessionEvent, SessionInput, SessionTerminal};
 pub use hooks::HookError;
 pub use lifecycle::DEFAULT_STOP_GRACE_PERIOD;
+pub use log_retention::LogRetention;
 pub use logs::LogDrivers;
 pub use mount_list::ListedMount;
 pub use resolve::DEFAULT_PATH;
@@ -75,10 +77,14 @@ use tokio::task::spawn_blocking;
 use tokio_util::sync::CancellationToken;
 
 use crate::apparmor::AppArmor;
+use crate::log::archive::Archive;
 use crate::plugin::Registry;
 use crate::state::Record;
 use crate::volume::VolumeStore;
 use crate::{ContainerState, EngineError, ExitStatus, HealthLog, HealthState, Phase};
+
+/// The subdirectory of the root for the logs of removed tasks.
+pub const LOG_ARCHIVE_DIR: &str = "log-archive";
 
 /// Engine directories and settings.
 #[derive(Debug, Clone)]
@@ -117,6 +123,7 @@ struct Inner {
     events: broadcast::Sender<ContainerEvent>,
     shim: ShimSource,
     log_drivers: OnceLock<Arc<dyn LogDrivers>>,
+    log_archive: Archive,
     /// Stops the container monitoring tasks. Containers keep running.
     shutdown: CancellationToken,
 }
@@ -288,6 +295,7 @@ impl Engine {
         let shim = spawn_blocking(move || ShimSource::open(shim_path)).await?;
 
         let inner = Inner {
+            log_archive: Archive::new(config.root.join(LOG_ARCHIVE_DIR)),
             config,
             cgroups,
             apparmor: spawn_blocking(AppArmor::open).await?,
@@ -326,6 +334,11 @@ impl Engine {
     /// Returns the cgroup driver and the parent cgroup of new containers.
     pub fn cgroups(&self) -> &crate::cgroup::driver::Layout {
         &self.inner.cgroups
+    }
+
+    /// Returns the directory for images, volumes, records and logs.
+    pub fn root(&self) -> &std::path::Path {
+        &self.inner.config.root
     }
 
     /// Returns the image store.

@@ -24,7 +24,7 @@ pub mod volume;
 
 pub use diff::{Change, ChangeKind};
 pub use disk_usage::dir_size;
-pub use engine::LogDrivers;
+pub use engine::{LOG_ARCHIVE_DIR, LogDrivers, LogRetention};
 pub use engine::pressure::{NetworkMounts, Pressure, PressureSources};
 pub use engine::{
     Attachment, ContainerAction, ContainerEvent, DEFAULT_PATH, DEFAULT_STOP_GRACE_PERIOD, Engine,

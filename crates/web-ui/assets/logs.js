@@ -4,13 +4,15 @@
 const MAX_LINES = 5000;
 const MAX_DOWNLOAD_LINES = 200000;
 const SEARCH_DELAY_MS = 300;
+const MINUTE_NANOS = 60_000_000_000n;
 // An end time that no line reaches, in nanoseconds. With an end time, the server does not follow the log.
 const END_OF_TIME = "9000000000000000000";
 // ANSI escape sequences, such as colors and cursor movements.
-const ANSI_ESCAPES = /\x1b(?:\[[0-9;?]*[ -/]*[@-~]|\][^\x07\x1b]*(?:\x07|\x1b\\)|[@-Z\\-_])/g;
+const ANSI_ESCAPES = /\x1b(?:\[[0-9;:?]*[ -/]*[@-~]|\][^\x07\x1b]*(?:\x07|\x1b\\)|[@-Z\\-_])/g;
 
 const toNanos = (millis) => `${millis}000000`;
-const lineTime = (line) => new Date(Number(BigInt(line.timestamp) / 1000000n));
+const toDate = (nanos) => new Date(Number(BigInt(nanos) / 1000000n));
+const lineTime = (line) => toDate(line.timestamp);
 const lineText = (line) => line.text.replace(ANSI_ESCAPES, "");
 const byTime = (a, b) => Number(BigInt(a.timestamp) - BigInt(b.timestamp));
 
@@ -56,7 +58,7 @@ class LogViewer {
     download.addEventListener("click", () => this.download());
     this.output.addEventListener("wheel", (event) => (follow.checked &&= event.deltaY >= 0), { passive: true });
     this.output.addEventListener("touchmove", () => (follow.checked = false), { passive: true });
-    document.addEventListener("visibilitychange", () => (document.hidden ? this.source.close() : this.connect()));
+    document.addEventListener("visibilitychange", () => (document.hidden ? this.source?.close() : this.connect()));
   }
 
   // Returns the query parameters for the search and the time range.
@@ -65,7 +67,8 @@ class LogViewer {
     const filter = { text: text.value };
     if (range.value === "custom") {
       if (from.value) filter.after = toNanos(Date.parse(from.value));
-      if (to.value) filter.until = toNanos(Date.parse(to.value));
+      // The range includes the whole last minute.
+      if (to.value) filter.until = String(BigInt(toNanos(Date.parse(to.value))) + MINUTE_NANOS - 1n);
     } else if (range.value) {
       filter.after = toNanos(Date.now() - range.value * 1000);
     }
@@ -81,7 +84,11 @@ class LogViewer {
     this.query = this.filter();
     this.lines = [];
     this.readErrors = new Set();
-    this.isComplete = false;
+    this.expiredBefore = 0n;
+    const { after, until } = this.query;
+    this.isReversed = Boolean(after && until) && BigInt(after) > BigInt(until);
+    this.isComplete = this.isReversed;
+    this.controls.download.disabled = this.isReversed;
     this.output.replaceChildren();
     this.showStatus();
     this.connect();
@@ -97,6 +104,11 @@ class LogViewer {
       const { lines = [], read_errors: readErrors = [] } = JSON.parse(event.data);
       for (const error of readErrors) this.readErrors.add(error);
       if (lines.length) this.add(lines);
+      this.showStatus();
+    });
+    source.addEventListener("expired", (event) => {
+      const time = BigInt(JSON.parse(event.data));
+      if (time > this.expiredBefore) this.expiredBefore = time;
       this.showStatus();
     });
     source.addEventListener("end", () => {
@@ -130,7 +142,9 @@ class LogViewer {
     const summary = count === MAX_LINES ? `Showing the newest ${count} lines. Download the log or narrow the range to see more.` : "";
     const errors = [...this.readErrors].map((error) => `Some logs are unavailable: ${error}`);
     const status = find("[role=status]", this.panel);
-    const text = [summary, ...errors].join(" ").trim();
+    const expired = this.expiredBefore ? `Some lines from before ${toDate(this.expiredBefore).toLocaleString()} have expired.` : "";
+    const reversed = this.isReversed ? "The time range ends before it starts. Swap From and To." : "";
+    const text = [reversed, summary, expired, ...errors].filter(Boolean).join(" ");
     if (status.textContent !== text) status.textContent = text;
   }
 

@@ -15,6 +15,7 @@ use swarm_client::engine::{Engine, EngineError};
 use swarm_rpc::{
     LogContext, LogMessage, LogOptions, LogSelector, SubscribeLogsMessage, SubscribeLogsRequest,
 };
+use swarm_text::search::Search;
 use tokio::time::{Instant, sleep_until};
 use tonic::Status;
 
@@ -29,6 +30,8 @@ const REORDER_WINDOW: Duration = Duration::from_millis(150);
 const MAX_PENDING_LINES: usize = 2000;
 /// Maximum line length in bytes. Longer lines are truncated with an ellipsis.
 const MAX_LINE_BYTES: usize = 16 << 10;
+/// Maximum length in bytes of the part of a line that is searched, as on the nodes.
+const MAX_SEARCHED_BYTES: usize = 1 << 20;
 /// Maximum size of the lines in one event, in bytes, so that a long log renders incrementally.
 const MAX_EVENT_BYTES: usize = 256 << 10;
 
@@ -40,8 +43,23 @@ pub struct LogFilter {
     after: Option<i64>,
     /// If set, the stream ends after the existing lines instead of following the log.
     until: Option<i64>,
-    /// Text that a line must contain, in any case.
+    text: SearchText,
+}
+
+/// Text that a line must contain. The nodes search the logs of tasks, unless they run version 0.1.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(try_from = "String")]
+struct SearchText {
     text: String,
+    search: Option<Search>,
+}
+
+impl TryFrom<String> for SearchText {
+    type Error = swarm_text::search::InvalidSearch;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        Ok(Self { search: Search::new(&text)?, text })
+    }
 }
 
 impl LogFilter {
@@ -51,31 +69,37 @@ impl LogFilter {
     }
 
     fn options(&self) -> LogOptions {
-        let is_tail = self.after.is_none() && self.until.is_none() && self.text.is_empty();
+        let is_tail = self.after.is_none() && self.until.is_none() && self.text.search.is_none();
         LogOptions {
             follow: self.until.is_none(),
             include_replaced: true,
             tail: if is_tail { TAIL_LINES } else { -1 },
             since: self.after.map(|after| from_nanos(after.saturating_add(1))),
+            until: self.until.map(from_nanos),
+            search: self.text.text.clone(),
             ..LogOptions::default()
         }
     }
 
-    fn matches(&self, timestamp: i64, line: &str) -> bool {
+    fn matches(&self, timestamp: i64, line: &[u8]) -> bool {
         self.until.is_none_or(|until| timestamp <= until)
-            && (self.text.is_empty() || line.to_lowercase().contains(&self.text.to_lowercase()))
+            && self.text.search.as_ref().is_none_or(|search| search.is_match(line))
     }
 }
 
 /// Returns the name that is shown next to the lines of a task.
 type TaskNamer = Box<dyn Fn(&LogContext) -> String + Send>;
 
-/// Returns the name of a task without its stack, such as `web.2`, or the name of its service if the
-/// task is not cached.
+/// Returns the name of a task without its stack, such as `web.2`, or the name of its service if its
+/// slot is unknown.
 pub fn task_name(cluster: &ClusterState, context: &LogContext) -> String {
     let Some(service) = cluster.services.get(&context.service_id) else { return String::new() };
     let task = cluster.tasks.get(&context.task_id);
-    let name = task.map_or_else(|| service.spec_name().to_owned(), |task| cluster.task_name(task));
+    let name = match task {
+        Some(task) => cluster.task_name(task),
+        None if context.slot > 0 => format!("{}.{}", service.spec_name(), context.slot),
+        None => service.spec_name().to_owned(),
+    };
     strip_prefix(&name, stack_name(service)).unwrap_or(&name).to_owned()
 }
 
@@ -106,11 +130,10 @@ impl LineBuffer {
         let key = (context.task_id.clone(), message.stream);
         let mut data = self.partial_lines.remove(&key).unwrap_or_default();
 
-        let remaining = MAX_LINE_BYTES.saturating_sub(data.len());
-        data.extend(&message.data[..message.data.len().min(remaining)]);
-        if message.data.len() > remaining && !data.ends_with("…".as_bytes()) {
-            data.extend("…".as_bytes());
-        }
+        // One more byte shows that the line is too long.
+        let is_search = self.filter.text.search.is_some();
+        let limit = if is_search { MAX_SEARCHED_BYTES } else { MAX_LINE_BYTES + 1 };
+        data.extend(message.data.iter().take(limit.saturating_sub(data.len())));
 
         if message.partial {
             self.partial_lines.insert(key, data);
@@ -118,9 +141,13 @@ impl LineBuffer {
         }
 
         let timestamp = message.timestamp.as_ref().map_or(0, to_nanos);
-        let text = String::from_utf8_lossy(&data).into_owned();
-        if !self.filter.matches(timestamp, &text) {
+        if !self.filter.matches(timestamp, &data) {
             return;
+        }
+
+        let mut text = String::from_utf8_lossy(&data[..data.len().min(MAX_LINE_BYTES)]).into_owned();
+        if data.len() > MAX_LINE_BYTES {
+            text.push('…');
         }
 
         let task = self.name_task.as_ref().map(|name| name(&context)).unwrap_or_default();
@@ -152,6 +179,8 @@ struct LogFollower {
     stream: MessageStream,
     lines: LineBuffer,
     read_errors: Vec<String>,
+    /// Time before which lines have expired, until the page is told.
+    expired_before: Option<i64>,
     is_closed: bool,
     /// Whether the log is complete and no more lines can follow.
     is_complete: bool,
@@ -198,6 +227,7 @@ fn events(stream: MessageStream, lines: LineBuffer) -> impl Stream<Item = Bytes>
         stream,
         lines,
         read_errors: Vec::new(),
+        expired_before: None,
         is_closed: false,
         is_complete: false,
     };
@@ -227,6 +257,9 @@ impl LogFollower {
 
         let read_errors = std::mem::take(&mut self.read_errors);
         let mut output = encode_events(&self.lines.take_complete(), &read_errors);
+        if let Some(time) = self.expired_before.take() {
+            output.extend(sse_event("expired", None, &time.to_string()));
+        }
         if self.is_complete {
             output.extend(sse_event("end", None, &()));
         }
@@ -240,6 +273,9 @@ impl LogFollower {
                     self.lines.push(part);
                 }
                 self.read_errors.extend(message.read_errors);
+                self.read_errors.extend(message.archive_errors);
+                let expired_before = message.expired_before.as_ref().map(to_nanos);
+                self.expired_before = self.expired_before.max(expired_before);
             }
             Ok(None) => {
                 self.is_closed = true;
@@ -303,16 +339,18 @@ mod tests {
 
     #[test]
     fn filter_searches_whole_log_until_its_end_time() {
-        let filter = LogFilter { after: None, until: Some(2), text: "DENIED".into() };
+        let text = SearchText::try_from("ACCESS DENIED".to_owned()).unwrap();
+        let filter = LogFilter { after: None, until: Some(2), text };
+        assert_eq!(filter.options().search, "ACCESS DENIED");
         assert_eq!((filter.options().tail, filter.options().follow), (-1, false));
 
         let mut lines = LineBuffer { filter, ..LineBuffer::default() };
         lines.push(message("a", 1, "ready", false));
-        lines.push(message("a", 2, "Access den", true));
+        lines.push(message("a", 2, "Access\x1b[0m den", true));
         lines.push(message("a", 2, "ied", false));
-        lines.push(message("a", 3, "denied again", false));
+        lines.push(message("a", 3, "access denied again", false));
         let texts: Vec<String> = lines.take_complete().into_iter().map(|line| line.text).collect();
-        assert_eq!(texts, ["Access denied"]);
+        assert_eq!(texts, ["Access\x1b[0m denied"]);
     }
 
     #[test]

@@ -193,12 +193,13 @@ pub fn log_panel(url: &str) -> Html {
             div.toolbar {
                 h2.visually-hidden { "Logs" }
                 input type="search" name="text" placeholder="Search logs" aria-label="Search logs"
-                    autocomplete="off" spellcheck="false";
+                    maxlength="250" autocomplete="off" spellcheck="false";
                 select name="range" aria-label="Time range" autocomplete="off" {
                     option value="" { "Latest lines" }
                     option value="900" { "Last 15 minutes" }
                     option value="3600" { "Last hour" }
                     option value="86400" { "Last 24 hours" }
+                    option value="604800" { "Last 7 days" }
                     option value="custom" { "Custom range" }
                 }
                 span.custom-range hidden {

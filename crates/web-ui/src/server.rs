@@ -316,6 +316,31 @@ struct LogSource {
     task: String,
 }
 
+impl LogSource {
+    fn selector(&self, cache: &ClusterCache) -> LogSelector {
+        let mut selector = LogSelector::default();
+        if !self.task.is_empty() {
+            selector.task_ids.push(self.task.clone());
+        }
+        for service in cache.read().services.values() {
+            let is_in_stack = !self.stack.is_empty() && stack_name(service) == self.stack;
+            if is_in_stack || [service.spec_name(), &service.id].contains(&self.service.as_str()) {
+                selector.service_ids.push(service.id.clone());
+            }
+        }
+        selector
+    }
+
+    /// Returns once the source has a service that `selected` lacks.
+    async fn wait_for_other_services(self, cache: ClusterCache, selected: LogSelector) {
+        let mut changes = cache.watch_version();
+        while self.selector(&cache).service_ids.iter().all(|id| selected.service_ids.contains(id)) {
+            // The cache holds the sender, so the channel cannot close.
+            let _ = changes.changed().await;
+        }
+    }
+}
+
 async fn log_events(
     State(server): State<Server>,
     Extension(user): Extension<User>,
@@ -326,19 +351,11 @@ async fn log_events(
     let cache = server.0.live_views.cache().clone();
     let subscriber = cache.subscribe_when_ready().await;
 
-    let mut selector = LogSelector::default();
-    if !source.task.is_empty() {
-        selector.task_ids.push(source.task);
-    }
-    for service in cache.read().services.values() {
-        let is_in_stack = !source.stack.is_empty() && stack_name(service) == source.stack;
-        if is_in_stack || [service.spec_name(), &service.id].contains(&source.service.as_str()) {
-            selector.service_ids.push(service.id.clone());
-        }
-    }
+    let selector = source.selector(&cache);
     if selector == LogSelector::default() {
         return Err(HttpError::not_found());
     }
+    let outdated = source.wait_for_other_services(cache.clone(), selector.clone());
 
     // The subscriber keeps the cache current, so that the lines of new tasks have a name.
     let name_task = Box::new(move |context: &LogContext| {
@@ -347,7 +364,8 @@ async fn log_events(
     });
     let filter = filter.resume(last_event_id(&headers));
     let lines = logs::follow(&user.connection.client(), selector, filter, name_task).await?;
-    Ok(sse_response(user, lines))
+    // The page reconnects, and resumes after its last line.
+    Ok(sse_response(user, lines.take_until(outdated)))
 }
 
 async fn open_terminal(

@@ -339,6 +339,8 @@ pub async fn logs(
         follow: params.follow && (container.phase != Phase::Created || container.pid.is_some()),
         tail: u64::try_from(params.tail).ok(),
         since: params.since.and_then(|since| u64::try_from(since).ok()),
+        // As in Docker, the end time applies after the tail.
+        until: None,
         stdout: params.stdout,
         stderr: params.stderr,
     };

@@ -7,6 +7,7 @@
 mod cursor;
 mod json;
 mod json_file;
+pub mod order;
 mod segment;
 mod splitter;
 pub mod writer;
@@ -17,6 +18,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 pub use cursor::{Batch, Cursor, Position};
+pub use json::{Decoder, MAX_RECORD_SIZE};
 pub use json_file::WriterSettings;
 pub use segment::Segment;
 pub use splitter::LineSplitter;
@@ -91,13 +93,15 @@ pub struct LogOptions {
     pub tail: Option<u64>,
     /// Earliest timestamp to include, in nanoseconds since the Unix epoch.
     pub since: Option<u64>,
+    /// Latest timestamp to include.
+    pub until: Option<u64>,
     pub stdout: bool,
     pub stderr: bool,
 }
 
 impl Default for LogOptions {
     fn default() -> Self {
-        Self { follow: false, tail: None, since: None, stdout: true, stderr: true }
+        Self { follow: false, tail: None, since: None, until: None, stdout: true, stderr: true }
     }
 }
 
@@ -109,7 +113,9 @@ impl LogOptions {
             LogStream::Stderr => self.stderr,
             LogStream::Engine => true,
         };
-        is_selected_stream && self.since.is_none_or(|since| line.time >= since)
+        is_selected_stream
+            && self.since.is_none_or(|since| line.time >= since)
+            && self.until.is_none_or(|until| line.time <= until)
     }
 }
 

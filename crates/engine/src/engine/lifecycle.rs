@@ -389,6 +389,7 @@ impl Engine {
         let cgroup = &container.plan().cgroup;
         cgroup::remove(cgroup).map_err(context("cgroup"))?;
         cgroup::remove(&cgroup::file_helper_cgroup(cgroup)).map_err(context("cgroup"))?;
+        self.archive_log(container);
         self.release_log(container);
 
         // Remove this list before the record, because crash recovery deletes the listed volumes if

@@ -1,4 +1,4 @@
-//! Log reader with tail and follow support.
+//! Log reader with tail, search and follow support.
 //!
 //! Lines are delivered through a bounded channel, so a slow consumer does not affect other readers.
 
@@ -6,28 +6,52 @@ use std::io;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::io::unix::AsyncFd;
 use tokio::sync::{mpsc, watch};
 
-use super::{Batch, Cursor, LogLine, LogOptions, Position, WriterSettings};
+use super::scan::Scan;
+use super::{Batch, LogLine, LogOptions, LogSearch, WriterSettings};
 
 /// Maximum number of lines buffered per reader. At 16 KiB per line, this uses at most 4 MiB.
 const READ_AHEAD_LINES: usize = 256;
 /// Interval for polling the log in follow mode when no inotify event arrives.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// Number of stored bytes to read at a time.
-const BATCH_SIZE: u64 = 64 << 10;
 
 type LineResult = io::Result<LogLine>;
+
+/// The directories of a log, which moves to the archive if its task is removed during a read.
+#[derive(Debug, Clone)]
+pub struct Location {
+    pub dir: PathBuf,
+    pub archived: Option<PathBuf>,
+}
+
+impl Location {
+    /// Returns the directory that has the log now. Performs blocking I/O.
+    pub fn current(&self) -> &Path {
+        self.archived.as_deref().filter(|dir| dir.exists()).unwrap_or(&self.dir)
+    }
+}
 
 /// Spawns a reader on the current Tokio runtime. `exited` must become true after the container has
 /// exited and its log is complete. Dropping the returned stream stops the reader.
 pub fn read(dir: PathBuf, options: LogOptions, exited: watch::Receiver<bool>) -> Lines {
+    read_matching(Location { dir, archived: None }, options, None, exited)
+}
+
+/// Like [`read`], for the lines that match `search`.
+pub fn read_matching(
+    location: Location,
+    options: LogOptions,
+    search: Option<Arc<LogSearch>>,
+    exited: watch::Receiver<bool>,
+) -> Lines {
     let (sender, receiver) = mpsc::channel(READ_AHEAD_LINES);
     tokio::spawn(async move {
-        if let Err(error) = stream_lines(dir, options, exited, &sender).await {
+        if let Err(error) = stream_lines(location, options, search, exited, &sender).await {
             // Ignore the error if the receiver has been dropped.
             let _ = sender.send(Err(error)).await;
         }
@@ -39,12 +63,13 @@ pub fn read(dir: PathBuf, options: LogOptions, exited: watch::Receiver<bool>) ->
 pub type Lines = tokio_stream::wrappers::ReceiverStream<LineResult>;
 
 async fn stream_lines(
-    dir: PathBuf,
+    location: Location,
     options: LogOptions,
+    search: Option<Arc<LogSearch>>,
     mut exited: watch::Receiver<bool>,
     sender: &mpsc::Sender<LineResult>,
 ) -> io::Result<()> {
-    let (mut cursor, dirs) = open(&dir, &options).await?;
+    let (mut scan, dirs) = open(location.clone(), options, search).await?;
     let watcher = if options.follow { watch(&dirs) } else { None };
 
     loop {
@@ -53,17 +78,17 @@ async fn stream_lines(
 
         loop {
             let batch;
-            (cursor, batch) = read_batch(cursor, dir.clone()).await?;
-            for line in batch.lines.into_iter().filter(|line| options.matches(line)) {
+            (scan, batch) = step(scan, location.clone()).await?;
+            for line in batch.lines {
                 if sender.send(Ok(line)).await.is_err() {
                     return Ok(());
                 }
             }
-            if !batch.has_more {
+            if !batch.has_more || sender.is_closed() {
                 break;
             }
         }
-        if done {
+        if done || scan.is_past_range {
             return Ok(());
         }
 
@@ -97,28 +122,27 @@ fn watch(dirs: &[PathBuf]) -> Option<Watcher> {
     }
 }
 
-/// Reads on a blocking thread, which needs to own the cursor.
-async fn read_batch(mut cursor: Cursor, dir: PathBuf) -> io::Result<(Cursor, Batch)> {
+/// Reads on a blocking thread, which needs to own the scan.
+async fn step(mut scan: Scan, location: Location) -> io::Result<(Scan, Batch)> {
     tokio::task::spawn_blocking(move || {
-        let batch = cursor.read_batch(&dir, BATCH_SIZE)?;
-        Ok((cursor, batch))
+        let batch = scan.step(location.current())?;
+        Ok((scan, batch))
     })
     .await?
 }
 
-/// Returns the initial cursor and the directories in which the log changes.
-async fn open(dir: &Path, options: &LogOptions) -> io::Result<(Cursor, Vec<PathBuf>)> {
-    let dir = dir.to_owned();
-    let options = *options;
+/// Returns the scan and the directories in which the log changes.
+async fn open(
+    location: Location,
+    options: LogOptions,
+    search: Option<Arc<LogSearch>>,
+) -> io::Result<(Scan, Vec<PathBuf>)> {
     tokio::task::spawn_blocking(move || {
-        let cursor = match options.tail {
-            Some(lines) => Cursor::before_end(&dir, lines, &options)?,
-            None => Cursor::new(Position::START),
-        };
+        let scan = Scan::open(location.current(), options, search)?;
 
-        let json_file = WriterSettings::load(&dir).json_file;
+        let json_file = WriterSettings::load(&location.dir).json_file;
         let json_dir = json_file.as_deref().and_then(Path::parent).map(Path::to_owned);
-        Ok((cursor, json_dir.into_iter().chain([dir]).collect()))
+        Ok((scan, json_dir.into_iter().chain([location.dir]).collect()))
     })
     .await?
 }

@@ -3,7 +3,11 @@
 //! See <https://encoding.spec.whatwg.org/#decode>.
 //!
 //! The data of a secret or config that is mounted as a file is not text, and is never decoded.
+//!
+//! [`search`] finds a user's text in log lines.
 #![forbid(unsafe_code)]
+
+pub mod search;
 
 use std::borrow::Cow;
 use std::io;

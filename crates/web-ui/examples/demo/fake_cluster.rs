@@ -372,7 +372,7 @@ impl FakeCluster {
                     ..LogMessage::default()
                 };
                 let messages = vec![message];
-                Some((SubscribeLogsMessage { messages, read_errors: Vec::new() }, number + 1))
+                Some((SubscribeLogsMessage { messages, ..Default::default() }, number + 1))
             }
         })
     }

@@ -43,6 +43,9 @@ pub struct ReadFlags {
     /// Show logs before a timestamp or relative time
     #[arg(long, value_name = "TIME", conflicts_with = "follow")]
     until: Option<String>,
+    /// Only show lines that contain this text, in any case
+    #[arg(long, value_name = "TEXT")]
+    search: Option<String>,
     /// Only show the last N lines of each log, or "all"
     #[arg(short = 'n', long, default_value = "all", value_name = "N")]
     pub tail: String,
@@ -67,12 +70,6 @@ pub struct ReadFlags {
 }
 
 impl ReadFlags {
-    /// Returns the time after which lines are omitted, in nanoseconds since the Unix epoch.
-    fn until_nanos(&self) -> Result<i64> {
-        let Some(text) = &self.until else { return Ok(i64::MAX) };
-        Ok(swarm_api::time::to_nanos(&parse_since(text, SystemTime::now())?))
-    }
-
     /// Converts the options to the `LogOptions` of a request.
     pub fn to_log_options(&self) -> Result<LogOptions> {
         let tail = match self.tail.as_str() {
@@ -85,11 +82,14 @@ impl ReadFlags {
 
         let now = SystemTime::now();
         let since = self.since.as_deref().map(|text| parse_since(text, now)).transpose()?;
+        let until = self.until.as_deref().map(|text| parse_since(text, now)).transpose()?;
 
         Ok(LogOptions {
             follow: self.follow,
             tail,
             since,
+            until,
+            search: self.search.clone().unwrap_or_default(),
             include_replaced: true,
             details: self.details,
             ..LogOptions::default()

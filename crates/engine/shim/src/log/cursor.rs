@@ -2,12 +2,14 @@
 
 use std::fs::File;
 use std::io::{self, BufReader, Seek, SeekFrom};
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 
+use memchr::memrchr;
 use serde::{Deserialize, Serialize};
 
 use super::json::Decoder;
-use super::{LogLine, LogOptions, Segment};
+use super::{LogLine, LogOptions, Segment, order};
 
 /// Size of the read buffer in bytes.
 const BUFFER_SIZE: usize = 64 << 10;
@@ -22,8 +24,8 @@ const MAX_SKIPPED_RECORDS: u32 = 64;
 pub struct Position {
     segment: Segment,
     offset: u64,
-    /// Number of records before this position, including those that rotation has deleted. Not valid
-    /// for a cursor created by [`Cursor::before_end`].
+    /// Number of records before this position, including those that rotation has deleted. Valid only
+    /// for a cursor that has read batches from the start of a segment.
     pub record: u64,
 }
 
@@ -40,7 +42,7 @@ impl Position {
         Self::new(segment, 0)
     }
 
-    fn new(segment: Segment, offset: u64) -> Self {
+    pub(super) fn new(segment: Segment, offset: u64) -> Self {
         Self { segment, offset, record: segment.first_record() }
     }
 }
@@ -69,15 +71,28 @@ impl Cursor {
         Self { position, file: None }
     }
 
+    /// Creates a cursor that precedes all lines from `time` on, and few older ones.
+    pub fn before_time(dir: &Path, time: u64) -> io::Result<Self> {
+        let position =
+            if order::is_sorted(dir) { order::find(dir, time)? } else { Position::START };
+        Ok(Self::new(position))
+    }
+
     /// Creates a cursor positioned before the last `lines` lines that match `options`.
     pub fn before_end(dir: &Path, lines: u64, options: &LogOptions) -> io::Result<Self> {
         let mut position = None;
         let mut tail = TailScan { remaining: lines, ..TailScan::default() };
         let mut decoder = Decoder::default();
+        let since = options.since.filter(|_| order::is_sorted(dir)).unwrap_or(0);
+        let limit = options.until.map(|until| end_of_range(dir, until)).transpose()?.flatten();
 
         for segment in Segment::list(dir).into_iter().rev() {
             let Ok(file) = File::open(segment.path(dir)) else { break };
-            let mut end = file.metadata()?.len();
+            let mut end = match limit {
+                Some(limit) if segment > limit.segment => continue,
+                Some(limit) if segment == limit.segment => limit.offset,
+                _ => file.metadata()?.len(),
+            };
             // If no line matches, the cursor starts at the end of the newest segment.
             position.get_or_insert(Position::new(segment, end));
 
@@ -85,6 +100,10 @@ impl Cursor {
                 let record = decoder.record_before(&file, end)?;
                 end -= record.size;
                 let Some(line) = record.line else { continue };
+                if line.time < since {
+                    return Ok(Self::new(position.unwrap_or(Position::START)));
+                }
+
                 let is_in_tail = tail.visit(&line, options.matches(&line));
                 if is_in_tail {
                     position = Some(Position::new(segment, end));
@@ -123,14 +142,41 @@ impl Cursor {
         Ok(batch)
     }
 
-    fn read_segment(&mut self, dir: &Path, max_bytes: u64) -> io::Result<Batch> {
+    /// Fills `buffer` with whole records in their stored form, and returns their size, or 0 at the
+    /// end of the log. The buffer must have at least [`MAX_RECORD_SIZE`](super::MAX_RECORD_SIZE)
+    /// bytes.
+    pub fn read_stored(&mut self, dir: &Path, buffer: &mut [u8]) -> io::Result<usize> {
+        loop {
+            // The order matters as in `read_batch`.
+            let next = Segment::list(dir).into_iter().find(|other| *other > self.position.segment);
+            let length = match self.open_segment(dir)? {
+                Some((file, position)) => file.read_at(buffer, position.offset)?,
+                None => 0,
+            };
+
+            // A full buffer without a newline is corrupt, and is returned in order to skip it.
+            let size = match memrchr(b'\n', &buffer[..length]) {
+                Some(last) => last + 1,
+                None if length == buffer.len() => length,
+                None => 0,
+            };
+            self.position.offset += size as u64;
+
+            match next {
+                Some(next) if size == 0 => *self = Self::new(Position::start_of(next)),
+                _ => return Ok(size),
+            }
+        }
+    }
+
+    /// Returns the current segment, unless it does not exist, and the position in it.
+    fn open_segment(&mut self, dir: &Path) -> io::Result<Option<(&File, &mut Position)>> {
         let position = &mut self.position;
-        let mut batch = Batch::default();
         let file = match &mut self.file {
             Some(file) => file,
             unopened @ None => match File::open(position.segment.path(dir)) {
                 Ok(file) => unopened.insert(file),
-                Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(batch),
+                Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
                 Err(error) => return Err(error),
             },
         };
@@ -140,6 +186,12 @@ impl Cursor {
         if file.metadata()?.len() < position.offset {
             position.offset = 0;
         }
+        Ok(Some((&*file, position)))
+    }
+
+    fn read_segment(&mut self, dir: &Path, max_bytes: u64) -> io::Result<Batch> {
+        let mut batch = Batch::default();
+        let Some((mut file, position)) = self.open_segment(dir)? else { return Ok(batch) };
 
         let end = file.seek(SeekFrom::Start(position.offset))?.saturating_add(max_bytes);
         let mut reader = BufReader::with_capacity(BUFFER_SIZE, file);
@@ -152,6 +204,22 @@ impl Cursor {
             batch.has_more = position.offset >= end;
         }
         Ok(batch)
+    }
+}
+
+/// Returns a position shortly after the last line that is not newer than `until`, or `None` if the
+/// log is unsorted.
+fn end_of_range(dir: &Path, until: u64) -> io::Result<Option<Position>> {
+    if !order::is_sorted(dir) {
+        return Ok(None);
+    }
+
+    let mut cursor = Cursor::before_time(dir, until.saturating_add(1))?;
+    loop {
+        let batch = cursor.read_batch(dir, BUFFER_SIZE as u64)?;
+        if !batch.has_more || batch.lines.last().is_some_and(|line| line.time > until) {
+            return Ok(Some(cursor.position));
+        }
     }
 }
 

@@ -22,7 +22,7 @@ use super::{Ending, LogLine, LogStream, MAX_ATTRIBUTES_SIZE, MAX_PAYLOAD_SIZE, R
 /// Upper bound for the size of a record. Each input byte takes at most 8 bytes: six when escaped as
 /// `\u00XX`, and two hexadecimal digits in `raw`. The field names, the stream and the time fit in
 /// the remaining 256 bytes.
-const MAX_RECORD_SIZE: u64 = 8 * (MAX_PAYLOAD_SIZE + MAX_ATTRIBUTES_SIZE) as u64 + 256;
+pub const MAX_RECORD_SIZE: u64 = 8 * (MAX_PAYLOAD_SIZE + MAX_ATTRIBUTES_SIZE) as u64 + 256;
 /// Number of bytes that are first searched for the start of a record.
 const INITIAL_WINDOW: u64 = 512;
 /// Factor by which the window grows while it does not contain the start of the record.
@@ -98,7 +98,7 @@ struct Fields<'a> {
 
 /// Decodes records.
 #[derive(Default)]
-pub(super) struct Decoder {
+pub struct Decoder {
     buffer: Vec<u8>,
     /// The last timestamp and its value.
     time: Option<(String, u64)>,
@@ -106,7 +106,7 @@ pub(super) struct Decoder {
 
 impl Decoder {
     /// Reads the next record. Returns `None` at EOF or if the record is incomplete.
-    pub fn next_record(&mut self, reader: &mut impl BufRead) -> io::Result<Option<Record>> {
+    pub(super) fn next_record(&mut self, reader: &mut impl BufRead) -> io::Result<Option<Record>> {
         self.buffer.clear();
         let size = reader.take(MAX_RECORD_SIZE).read_until(b'\n', &mut self.buffer)? as u64;
         // Without a newline, the writer is still appending the record. An overlong one is corrupt,
@@ -119,7 +119,7 @@ impl Decoder {
     }
 
     /// Reads the record that precedes offset `end`, which must not be 0.
-    pub fn record_before(&mut self, file: &File, end: u64) -> io::Result<Record> {
+    pub(super) fn record_before(&mut self, file: &File, end: u64) -> io::Result<Record> {
         let limit = end.min(MAX_RECORD_SIZE);
         let mut window = INITIAL_WINDOW.min(limit);
         loop {
@@ -136,10 +136,16 @@ impl Decoder {
         }
     }
 
-    /// Decodes the buffer from `start`. Returns `None` if it is corrupt, which a power loss can
-    /// cause.
     fn decode_from(&mut self, start: usize) -> Option<LogLine> {
-        let fields: Fields<'_> = serde_json::from_slice(&self.buffer[start..]).ok()?;
+        let buffer = std::mem::take(&mut self.buffer);
+        let line = self.decode(&buffer[start..]);
+        self.buffer = buffer;
+        line
+    }
+
+    /// Decodes one record. Returns `None` if it is corrupt, which a power loss can cause.
+    pub fn decode(&mut self, record: &[u8]) -> Option<LogLine> {
+        let fields: Fields<'_> = serde_json::from_slice(record).ok()?;
 
         let time = match &self.time {
             Some((text, time)) if text == fields.time => *time,

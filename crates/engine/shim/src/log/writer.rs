@@ -11,7 +11,7 @@ use swarm_disk::Level;
 
 use super::json::Encoder;
 use super::json_file::{self, WriterSettings};
-use super::{Ending, LogStream, Segment};
+use super::{Ending, LogStream, Segment, order};
 
 /// Interval between disk space checks, in nanoseconds.
 const CHECK_INTERVAL_NANOS: u64 = 1_000_000_000;
@@ -42,6 +42,8 @@ pub struct Writer {
     disk_pressure: bool,
     /// Time of the last disk space check, in nanoseconds since the Unix epoch.
     last_disk_check: u64,
+    /// Time of the newest record.
+    last_time: u64,
 }
 
 impl Writer {
@@ -50,6 +52,7 @@ impl Writer {
     pub fn new(dir: PathBuf, max_size: u64, max_files: u32, settings: WriterSettings) -> Self {
         let newest = Segment::list(&dir).pop();
         let mut writer = Self {
+            last_time: order::last_time(&dir).unwrap_or(0),
             dir,
             max_size,
             max_files: max_files.max(1),
@@ -89,6 +92,11 @@ impl Writer {
         if self.is_under_disk_pressure(now) {
             self.dropped_bytes += output_size;
             return;
+        }
+
+        // If the mark cannot be written, the next record tries again.
+        if now >= self.last_time || File::create(self.dir.join(order::UNSORTED_FILE)).is_ok() {
+            self.last_time = now;
         }
 
         // Both steps must happen between batches: buffered records belong to the current segment,

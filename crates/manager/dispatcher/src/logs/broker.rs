@@ -8,12 +8,14 @@ use std::time::Duration;
 use parking_lot::{Mutex, MutexGuard};
 use swarm_access::error::ApiError;
 use swarm_api::id::Id;
+use swarm_api::time::{from_nanos, to_nanos};
 use swarm_api::{Node, Service, Task, id, sanitize};
 use swarm_raft_store::{ResolveError, Store, View};
 use swarm_rpc::{
-    LogSelector, PublishLogsMessage, SubscribeLogsMessage, SubscribeLogsRequest,
+    LogOptions, LogSelector, PublishLogsMessage, SubscribeLogsMessage, SubscribeLogsRequest,
     SubscriptionMessage,
 };
+use swarm_text::search::Search;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -79,6 +81,7 @@ impl Broker {
         request: SubscribeLogsRequest,
     ) -> Result<mpsc::Receiver<SubscribeLogsMessage>, ApiError> {
         let options = request.options.unwrap_or_default();
+        check_options(&options)?;
         let follow = options.follow;
         let commits = self.shared.store.subscribe();
         let selector = request.selector.unwrap_or_default();
@@ -128,13 +131,14 @@ impl Broker {
     pub async fn publish(&self, node_id: &Id<Node>, message: PublishLogsMessage) -> bool {
         // The lock must be released before the send below, which can wait for the subscriber.
         let (messages, sink) = {
+            let view = self.shared.store.view();
             let mut state = self.shared.state();
             let Some(subscriber) = state.subscribers.get_mut(&message.subscription_id) else {
                 return false;
             };
             let subscription = &mut subscriber.subscription;
             let Some(messages) =
-                subscription.filter_messages(node_id, message.messages, Instant::now())
+                subscription.filter_messages(&view, node_id, message.messages, Instant::now())
             else {
                 return false;
             };
@@ -143,8 +147,10 @@ impl Broker {
 
         let read_errors =
             sanitize_read_errors(&self.shared.store.view(), node_id, message.read_errors);
-        let batch = SubscribeLogsMessage { messages, read_errors };
-        let is_empty = batch.messages.is_empty() && batch.read_errors.is_empty();
+        let expired_before = message.expired_before.map(|time| from_nanos(to_nanos(&time)));
+        let batch =
+            SubscribeLogsMessage { messages, read_errors, expired_before, ..Default::default() };
+        let is_empty = batch == SubscribeLogsMessage::default();
         // A slow subscriber applies backpressure only to its own publishers.
         if !is_empty && sink.send(batch).await.is_err() {
             return false;
@@ -217,6 +223,22 @@ fn unresolved(error: ResolveError, reference: &str) -> ApiError {
     }
 }
 
+/// Rejects options that could select no line, or that would be ignored.
+fn check_options(options: &LogOptions) -> Result<(), ApiError> {
+    Search::check(&options.search).map_err(|error| ApiError::Invalid(error.to_string()))?;
+
+    if let (Some(since), Some(until)) = (&options.since, &options.until)
+        && to_nanos(since) > to_nanos(until)
+    {
+        let message = "the time range ends before it starts: swap its start and its end";
+        return Err(ApiError::Invalid(message.into()));
+    }
+    if options.access_log && (options.until.is_some() || !options.search.is_empty()) {
+        return Err(ApiError::Invalid("access logs support no search and no end time".into()));
+    }
+    Ok(())
+}
+
 /// Rejects a selector that does not suit the kind of log. For access logs, an empty selector is
 /// valid.
 fn check_selector(view: &View, selector: &LogSelector, access_log: bool) -> Result<(), ApiError> {
@@ -254,13 +276,9 @@ impl SubscriptionDriver {
         let mut view = self.commits.view().clone();
         let mut should_discover = true;
         loop {
-            let Some((read_errors, finished)) = self.step(&view, should_discover) else { return };
-            if !read_errors.is_empty() {
-                let message =
-                    SubscribeLogsMessage { read_errors, ..SubscribeLogsMessage::default() };
-                if self.sink.send(message).await.is_err() {
-                    return;
-                }
+            let Some((errors, finished)) = self.step(&view, should_discover) else { return };
+            if errors != SubscribeLogsMessage::default() && self.sink.send(errors).await.is_err() {
+                return;
             }
 
             if finished {
@@ -285,17 +303,18 @@ impl SubscriptionDriver {
     }
 
     /// Advances the subscription, first adding newly selected tasks if `should_discover` is set.
-    /// Returns new read errors and whether the subscription is finished, or `None` if it is gone.
-    fn step(&self, view: &View, should_discover: bool) -> Option<(Vec<String>, bool)> {
+    /// Returns new errors and whether the subscription is finished, or `None` if it is gone.
+    fn step(&self, view: &View, should_discover: bool) -> Option<(SubscribeLogsMessage, bool)> {
         let now = Instant::now();
         let mut guard = self.shared.state();
         let State { listeners, subscribers } = &mut *guard;
         let Subscriber { subscription, .. } = subscribers.get_mut(&self.subscription_id)?;
 
-        let mut read_errors =
+        let unscheduled =
             if should_discover { subscription.discover_tasks(view, now) } else { Vec::new() };
-        read_errors.extend(subscription.advance(listeners, view, now));
-        Some((read_errors, subscription.is_finished()))
+        let mut errors = subscription.advance(listeners, view, now);
+        errors.read_errors.extend(unscheduled);
+        Some((errors, subscription.is_finished()))
     }
 }
 

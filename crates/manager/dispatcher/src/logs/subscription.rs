@@ -15,6 +15,7 @@ use swarm_rpc::{
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
+use super::deleted_tasks::DeletedTasks;
 use super::listener::Listeners;
 use crate::assignments::http_settings::is_proxy_node;
 
@@ -36,6 +37,9 @@ struct NodeProgress {
     service_by_task: BTreeMap<IdBuf<Task>, Option<IdBuf<Service>>>,
     /// IDs of the tasks whose logs have not been requested from the node yet.
     unrequested_tasks: BTreeSet<IdBuf<Task>>,
+    /// Whether the logs of deleted tasks have yet to be requested.
+    is_archive_unrequested: bool,
+    deleted_tasks: DeletedTasks,
     /// The node reconnected. Its existing lines were already read, so only new lines are requested.
     is_resuming: bool,
     has_sent_request: bool,
@@ -90,6 +94,15 @@ impl Subscription {
             return read_errors;
         }
 
+        // The first call comes before any request, and later nodes have no earlier tasks.
+        if self.reads_deleted_tasks() && self.nodes.is_empty() {
+            for node in view.all::<Node>() {
+                let progress =
+                    NodeProgress { is_archive_unrequested: true, ..NodeProgress::new(now) };
+                self.nodes.insert(node.id().to_owned(), progress);
+            }
+        }
+
         for task in selected_tasks(view, &self.selector, self.options.include_replaced) {
             let Some(node_id) = task.node_id() else {
                 // In follow mode, the task is picked up once it has a node.
@@ -117,6 +130,11 @@ impl Subscription {
             }
         }
         read_errors
+    }
+
+    fn reads_deleted_tasks(&self) -> bool {
+        let LogOptions { include_replaced, tail, .. } = self.options;
+        include_replaced && tail != 0 && !self.selector.service_ids.is_empty()
     }
 
     /// Adds the nodes that run the HTTP proxy. The ID of a node takes the place of a task ID.
@@ -147,18 +165,35 @@ impl Subscription {
         has_started(task) || (self.options.follow && !task.is_terminal())
     }
 
-    /// Sends pending requests and times out unresponsive nodes. Returns read errors.
-    pub fn advance(&mut self, listeners: &mut Listeners, view: &View, now: Instant) -> Vec<String> {
-        let mut read_errors = Vec::new();
+    /// Sends pending requests and times out unresponsive nodes. Returns only errors.
+    pub fn advance(
+        &mut self,
+        listeners: &mut Listeners,
+        view: &View,
+        now: Instant,
+    ) -> SubscribeLogsMessage {
+        let mut errors = SubscribeLogsMessage::default();
         let follow = self.options.follow;
         let is_stalled = self.sink.capacity() == 0;
 
         for (node_id, progress) in &mut self.nodes {
+            // Docker's clients fail on a read error, which must not happen for every service while
+            // any node is down.
+            let read_errors = if progress.service_by_task.is_empty() {
+                &mut errors.archive_errors
+            } else {
+                &mut errors.read_errors
+            };
+
             // Request the logs of new tasks. If the node has no listener, it gets a short time to
             // open one.
-            if !progress.unrequested_tasks.is_empty() {
+            if !progress.unrequested_tasks.is_empty() || progress.is_archive_unrequested {
                 let mut message = progress.build_request(&self.id, &self.options);
                 message.service_names.clone_from(&self.service_names);
+                if progress.is_archive_unrequested {
+                    message.service_ids.clone_from(&self.selector.service_ids);
+                }
+
                 if listeners.send(node_id, message) {
                     if progress.is_resuming {
                         let node = hostname(view, node_id);
@@ -201,7 +236,7 @@ impl Subscription {
             }
         }
 
-        read_errors
+        errors
     }
 
     /// Returns whether all nodes have sent their logs. Always `false` in follow mode.
@@ -214,7 +249,7 @@ impl Subscription {
     pub fn on_listener_opened(&mut self, node_id: &Id<Node>, now: Instant) {
         let follow = self.options.follow;
         let Some(progress) = self.nodes.get_mut(node_id) else { return };
-        if follow && progress.has_sent_request {
+        if follow && progress.has_sent_request && !progress.service_by_task.is_empty() {
             progress.unrequested_tasks = progress.service_by_task.keys().cloned().collect();
             progress.is_resuming = true;
         }
@@ -228,10 +263,13 @@ impl Subscription {
     /// Subscribers keep a partial line for each task and stream, and rely on this to bound both.
     pub fn filter_messages(
         &mut self,
+        view: &View,
         node_id: &Id<Node>,
         mut messages: Vec<LogMessage>,
         now: Instant,
     ) -> Option<Vec<LogMessage>> {
+        let reads_deleted_tasks = self.reads_deleted_tasks();
+        let service_ids = &self.selector.service_ids;
         let progress = self.nodes.get_mut(node_id)?;
         progress.last_activity = now;
 
@@ -246,11 +284,15 @@ impl Subscription {
             }
 
             let Some(context) = &mut message.context else { return false };
-            let Some(service_id) = progress.service_by_task.get(Id::new(&context.task_id)) else {
-                return false;
-            };
             context.node_id = node_id.into();
-            context.service_id = service_id.clone().map(String::from).unwrap_or_default();
+            context.service_name = String::new();
+            if let Some(service_id) = progress.service_by_task.get(Id::new(&context.task_id)) {
+                context.service_id = service_id.clone().map(String::from).unwrap_or_default();
+            } else if !reads_deleted_tasks
+                || !progress.deleted_tasks.admit(view, service_ids, message)
+            {
+                return false;
+            }
 
             // An embedded newline could be used to forge a line from another task.
             for byte in &mut message.data {
@@ -276,7 +318,8 @@ impl Subscription {
     /// Sends a close request to the nodes that are still publishing.
     pub fn close(&self, listeners: &mut Listeners) {
         for (node_id, progress) in &self.nodes {
-            if progress.has_sent_request && !progress.done {
+            // In follow mode, a node can be done with one request while it still serves another.
+            if progress.has_sent_request && (self.options.follow || !progress.done) {
                 let id = self.id.clone();
                 let close = SubscriptionMessage { id, close: true, ..Default::default() };
                 listeners.send(node_id, close);
@@ -290,6 +333,8 @@ impl NodeProgress {
         Self {
             service_by_task: BTreeMap::new(),
             unrequested_tasks: BTreeSet::new(),
+            is_archive_unrequested: false,
+            deleted_tasks: DeletedTasks::default(),
             is_resuming: false,
             has_sent_request: false,
             done: false,
@@ -312,13 +357,13 @@ impl NodeProgress {
             id: id.to_owned(),
             options: Some(options),
             task_ids: self.unrequested_tasks.iter().map(ToString::to_string).collect(),
-            close: false,
-            service_names: Vec::new(),
+            ..SubscriptionMessage::default()
         }
     }
 
     fn mark_requested(&mut self, now: Instant) {
         self.unrequested_tasks.clear();
+        self.is_archive_unrequested = false;
         self.has_sent_request = true;
         self.is_resuming = false;
         self.done = false;

@@ -62,7 +62,7 @@ fn log_line(subscription: &str, task: &str, text: &str, done: bool) -> PublishLo
         subscription_id: subscription.into(),
         messages: vec![message],
         done,
-        read_errors: Vec::new(),
+        ..PublishLogsMessage::default()
     }
 }
 
@@ -246,6 +246,57 @@ async fn skips_replaced_tasks_unless_requested() {
     };
     assert_eq!(requested_tasks(false).await, ["last", "new"]);
     assert_eq!(requested_tasks(true).await, ["first", "last", "new", "old"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn reads_deleted_tasks_only_of_the_selected_service_and_names_missing_nodes() {
+    let (store, broker) = setup().await;
+    add_task(&store, Task { service_id: "other".into(), ..task("existing", "n2") }).await;
+    let mut requests = broker.listen(Id::new("n1"));
+    let selector = LogSelector { service_ids: vec!["web".into()], task_ids: Vec::new() };
+    let options = LogOptions { tail: -1, include_replaced: true, ..LogOptions::default() };
+    let request = SubscribeLogsRequest { selector: Some(selector), options: Some(options) };
+    let mut batches = broker.subscribe(request).unwrap();
+
+    let request = requests.recv().await.unwrap();
+    assert!(request.task_ids.is_empty() && request.service_ids == ["s1"]);
+    let line = |(task, service): (&str, &str)| LogMessage {
+        context: Some(LogContext {
+            task_id: task.into(),
+            service_id: service.into(),
+            service_name: "forged".into(),
+            ..LogContext::default()
+        }),
+        ..LogMessage::default()
+    };
+    let lines = [("gone", "s1"), ("gone2", "other"), ("existing", "s1"), ("a | b", "s1")];
+    let expired_before = Some(swarm_api::time::from_nanos(7));
+    let done = log_line(&request.id, "", "", true);
+    let message = PublishLogsMessage { messages: lines.map(line).into(), expired_before, ..done };
+    assert!(broker.publish(Id::new("n1"), message).await);
+
+    let batch = batches.recv().await.unwrap();
+    let [LogMessage { context: Some(context), .. }] = &batch.messages[..] else {
+        panic!("expected one line: {batch:?}")
+    };
+    assert_eq!([&context.task_id, &context.service_name, &context.node_id], ["gone", "web", "n1"]);
+    assert_eq!(batch.expired_before, expired_before);
+
+    let batch = batches.recv().await.unwrap();
+    assert!(batch.read_errors.is_empty());
+    assert_eq!(batch.archive_errors, ["node n2 is not available"]);
+    assert!(batches.recv().await.is_none());
+}
+
+#[tokio::test]
+async fn rejects_reversed_time_range() {
+    let (_store, broker) = setup().await;
+    let selector = LogSelector { service_ids: vec!["web".into()], task_ids: Vec::new() };
+    let [since, until] = [2, 1].map(|nanos| Some(swarm_api::time::from_nanos(nanos)));
+    let options = LogOptions { since, until, ..LogOptions::default() };
+    let request = SubscribeLogsRequest { selector: Some(selector), options: Some(options) };
+    let error = broker.subscribe(request).unwrap_err().to_string();
+    assert!(error.starts_with("the time range ends before it starts"), "{error}");
 }
 
 #[tokio::test]

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::Result;
-use swarm_api::Task;
+use swarm_api::{Annotations, Task};
 use swarm_rpc::{
     GetTaskRequest, ListNodesRequest, ListTasksRequest, LogContext, LogMessage, LogSelector,
 };
@@ -50,6 +50,19 @@ impl NameCache {
     pub async fn ensure_task(&mut self, client: &Client, context: &LogContext) -> Result<()> {
         let task = context.task_id.clone();
         if self.tasks_by_id.contains_key(&task) || is_access_log(context) {
+            return Ok(());
+        }
+
+        // The cluster has deleted the task, so its lines carry its name.
+        if !context.service_name.is_empty() {
+            let name = context.service_name.clone();
+            let service_annotations = Some(Annotations { name, ..Annotations::default() });
+            self.insert(Task {
+                id: task,
+                slot: context.slot,
+                service_annotations,
+                ..Task::default()
+            });
             return Ok(());
         }
 
@@ -106,8 +119,6 @@ fn name_width(task: &Task) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use swarm_api::Annotations;
-
     use super::*;
 
     fn names(tasks: &[(&str, u64)]) -> NameCache {

@@ -12,6 +12,7 @@ use swarm_client::is_transient;
 use swarm_rpc::{
     LogMessage, LogOptions, LogSelector, LogStream, SubscribeLogsMessage, SubscribeLogsRequest,
 };
+use swarm_text::search::Search;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, sleep_until};
 use tonic::{Status, Streaming};
@@ -57,6 +58,8 @@ pub async fn print_logs(
     source: LogSource,
 ) -> Result<()> {
     let client = if flags.follow { client.with_leader_wait(None) } else { client.clone() };
+    let search = Search::new(&options.search)?;
+    let until_nanos = options.until.as_ref().map_or(i64::MAX, to_nanos);
     let names = NameCache::load(&client, &source.selector).await?;
     let request = SubscribeLogsRequest { selector: Some(source.selector), options: Some(options) };
 
@@ -64,7 +67,9 @@ pub async fn print_logs(
         client,
         flags,
         request,
-        until_nanos: flags.until_nanos()?,
+        until_nanos,
+        search,
+        expired_before: None,
         new_services: source.new_services,
         lines: LineBuffer::default(),
         names,
@@ -78,7 +83,11 @@ struct LogReader<'a> {
     client: Client,
     flags: &'a ReadFlags,
     request: SubscribeLogsRequest,
+    /// The nodes apply this and `search`, unless they or the manager run version 0.1.
     until_nanos: i64,
+    search: Option<Search>,
+    /// Latest time before which a node has deleted lines, in nanoseconds.
+    expired_before: Option<i64>,
     new_services: Option<mpsc::Receiver<String>>,
     lines: LineBuffer,
     names: NameCache,
@@ -123,7 +132,16 @@ impl LogReader<'_> {
         while let Some(line) = self.lines.pop() {
             self.print_line(&line).await?;
         }
+        if !self.flags.follow {
+            self.report_expiry();
+        }
         Ok(())
+    }
+
+    fn report_expiry(&self) {
+        let Some(time) = self.expired_before else { return };
+        let time = rfc3339(Some(&from_nanos(time)));
+        output::warning(format_args!("some lines from before {time} have expired"));
     }
 
     /// Subscribes and prints lines until the stream stops.
@@ -154,6 +172,17 @@ impl LogReader<'_> {
             for read_error in message.read_errors {
                 output::warning(format_args!("incomplete log: {read_error}"));
             }
+            for error in message.archive_errors {
+                output::warning(format_args!("logs of earlier tasks may be missing: {error}"));
+            }
+
+            let expired_before = message.expired_before.as_ref().map(to_nanos);
+            if expired_before > self.expired_before {
+                self.expired_before = expired_before;
+                if self.flags.follow {
+                    self.report_expiry();
+                }
+            }
 
             while let Some(line) = self.next_printable_line() {
                 self.print_line(&line).await?;
@@ -171,7 +200,9 @@ impl LogReader<'_> {
     }
 
     async fn print_line(&mut self, message: &LogMessage) -> Result<()> {
-        if message.timestamp.as_ref().is_some_and(|time| to_nanos(time) > self.until_nanos) {
+        if message.timestamp.as_ref().is_some_and(|time| to_nanos(time) > self.until_nanos)
+            || self.search.as_ref().is_some_and(|search| !search.is_match(&message.data))
+        {
             return Ok(());
         }
 
