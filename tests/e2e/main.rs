@@ -102,6 +102,7 @@ mod registry_retention;
 mod remote;
 mod repair;
 mod resources;
+mod retention;
 mod rolling;
 mod runtimes;
 mod secret_updates;

@@ -23,6 +23,7 @@ use tokio_util::task::TaskTracker;
 use crate::assignment::Assignments;
 use crate::attachments::{AgentHandle, Attachments};
 use crate::describe::NodeInfo;
+use crate::disk_survey;
 use crate::doctor::path_monitor::PathMonitor;
 use crate::doctor::{self, Doctor, HostChecks};
 use crate::host_shutdown::HostShutdown;
@@ -167,6 +168,7 @@ impl Agent {
         let Assignments { configs, config_templates, peers, .. } = cached.unwrap_or_default();
 
         let status_queue = StatusQueue::new(store.clone());
+        let consumer = watch::Sender::new(None);
         let doctor = Doctor {
             node_id: config.node_id(),
             http_proxy: HttpProxy::new(config.http_proxy.clone()).map_err(AgentError::HttpProxy)?,
@@ -178,6 +180,7 @@ impl Agent {
             session: session.clone(),
             state_dir: config.state_dir.as_path().into(),
             disk_pressure: config.disk_pressure.clone(),
+            largest_consumer: consumer.subscribe(),
             status_queue: status_queue.clone(),
             checks: doctor::checks(),
             host_checks: config.host_checks.clone(),
@@ -230,6 +233,13 @@ impl Agent {
         let prefetches = fetcher.clone().run_prefetches();
         let prefetches = cancel.child_token().run_until_cancelled_owned(prefetches);
         actors.spawn("image prefetch", prefetches.map(drop));
+        let spares = fetcher.clone().keep_spares(config.node_id(), config.engine.root().to_owned());
+        let spares = cancel.child_token().run_until_cancelled_owned(spares);
+        actors.spawn("spare builds", spares.map(drop));
+        let survey =
+            disk_survey::run(config.engine.clone(), config.disk_pressure.clone(), consumer);
+        let survey = cancel.child_token().run_until_cancelled_owned(survey);
+        actors.spawn("disk survey", survey.map(drop));
         actors.spawn("lease", lease.run(config.engine.clone(), cancel.child_token()));
         actors.spawn("seen version", machine.clone().store_seen_version(cancel.child_token()));
         let stamps = machine.clone().advance_stamp(session.clone(), status_queue.clone());

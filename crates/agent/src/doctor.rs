@@ -38,6 +38,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 pub use self::peers::PEER_KINDS;
 use crate::assignment::Assignments;
 use crate::describe::NodeInfo;
+use crate::disk_survey::Consumer;
 use crate::doctor::path_monitor::PathMonitor;
 use crate::http_proxy::HttpProxy;
 use crate::networks::Networks;
@@ -78,6 +79,7 @@ pub struct Doctor {
     pub(crate) session: watch::Receiver<SessionState>,
     pub(crate) state_dir: Arc<Path>,
     pub(crate) disk_pressure: watch::Receiver<DiskPressure>,
+    pub(crate) largest_consumer: watch::Receiver<Option<Consumer>>,
     pub(crate) status_queue: StatusQueue,
     pub(crate) checks: Checks<Self>,
     pub(crate) host_checks: HostChecks,

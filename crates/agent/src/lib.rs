@@ -11,7 +11,7 @@
 //! - [`images`]: image transfer from other nodes and registries.
 //! - [`volumes`]: copies of managed volumes, and their moves and backups.
 //! - [`doctor`]: the problems of the node.
-//! - [`disk_pressure`]: the monitor of free disk space.
+//! - [`disk_pressure`]: the monitor of free disk space. `disk_survey` finds what uses it.
 //! - [`host_shutdown`]: stopping the tasks when the host shuts down.
 //! - [`machine`]: the evidence that this machine is not a copy of another.
 //! - [`usage`]: resource usage of the node and its tasks.
@@ -24,6 +24,7 @@ mod attachment_set;
 pub mod attachments;
 pub mod describe;
 pub mod disk_pressure;
+mod disk_survey;
 pub mod doctor;
 pub mod host_shutdown;
 pub mod http_proxy;

@@ -23,8 +23,9 @@ use swarm_rpc::peer_server::Peer;
 use swarm_rpc::{
     AwaitTrustPolicyRequest, AwaitTrustPolicyResponse, BlobChunk, DiagnoseNodeRequest,
     FetchBlobRequest, FindImageRequest, FindImageResponse, KeepImageRequest, KeepImageResponse,
-    ListNodeFlowsRequest, ListNodeFlowsResponse, ListTrustViolationsRequest,
-    ListTrustViolationsResponse, NodeDiagnosis, ProbeNetworkRequest, ProbeNetworkResponse,
+    ListNodeFlowsRequest, ListNodeFlowsResponse, ListTaggedBuildsRequest, ListTaggedBuildsResponse,
+    ListTrustViolationsRequest, ListTrustViolationsResponse, NodeDiagnosis, ProbeNetworkRequest,
+    ProbeNetworkResponse,
 };
 use tokio::sync::watch;
 use tonic::{Request, Response, Status};
@@ -123,6 +124,19 @@ impl Peer for PeerService {
 
         let response = self.fetcher.keep(request.get_ref()).await;
         response.map(Response::new).map_err(|error| Status::failed_precondition(error.to_string()))
+    }
+
+    async fn list_tagged_builds(
+        &self,
+        request: Request<ListTaggedBuildsRequest>,
+    ) -> Result<Response<ListTaggedBuildsResponse>, Status> {
+        let caller = self.authorize(&request)?;
+        if !self.images.session.borrow().is_manager(&caller) {
+            return Err(Status::permission_denied("only managers may list builds"));
+        }
+
+        let builds = self.fetcher.list_builds().await.map_err(crate::images::service::to_status)?;
+        Ok(Response::new(ListTaggedBuildsResponse { builds }))
     }
 
     async fn diagnose_node(

@@ -28,9 +28,6 @@ use crate::references::ClusterReferences;
 use crate::service_cache::ServiceCache;
 use crate::user::User;
 
-/// Directory for build cache mounts, relative to the state directory.
-const BUILD_CACHE_DIR: &str = "build-caches";
-
 /// Callback that collects a section of a support bundle.
 pub type SupportCollector =
     Box<dyn Fn(Section) -> BoxFuture<'static, Result<Report, SupportError>> + Send + Sync>;
@@ -138,7 +135,7 @@ impl Api {
             engine.clone(),
             containers.clone(),
             git,
-            system_info.state_dir.join(BUILD_CACHE_DIR),
+            system_info.state_dir.join(swarm_engine::CACHE_MOUNT_DIR),
         );
 
         let image_events = events.clone();

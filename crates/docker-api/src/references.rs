@@ -41,13 +41,18 @@ impl ClusterReferences {
         Self { channel: Box::new(channel) }
     }
 
-    /// Returns the IDs of the images that a service refers to by tag, digest or ID.
+    /// Returns the IDs of the images that a service or a revision refers to by tag, digest or ID.
     pub async fn referenced_images(&self, images: &[ImageSummary]) -> Result<HashSet<String>> {
-        let names: Vec<String> = images.iter().flat_map(image_names).collect();
         let mut referenced = HashSet::new();
-        for batch in names.chunks(BATCH_SIZE) {
-            let request = FindReferencesRequest { images: batch.to_vec(), volumes: Vec::new() };
-            referenced.extend(self.find(request).await?.images.into_keys());
+        for images_are_local in [true, false] {
+            let group = images.iter().filter(|i| i.repo_digests.is_empty() == images_are_local);
+            let names: Vec<String> = group.flat_map(image_names).collect();
+            for batch in names.chunks(BATCH_SIZE) {
+                let images = batch.to_vec();
+                let request =
+                    FindReferencesRequest { images, images_are_local, volumes: Vec::new() };
+                referenced.extend(self.find(request).await?.images.into_keys());
+            }
         }
 
         let referenced_images =
@@ -59,7 +64,7 @@ impl ClusterReferences {
     pub(crate) async fn referenced_volumes(&self, names: Vec<String>) -> Result<HashSet<String>> {
         let mut referenced = HashSet::new();
         for batch in names.chunks(BATCH_SIZE) {
-            let request = FindReferencesRequest { volumes: batch.to_vec(), images: Vec::new() };
+            let request = FindReferencesRequest { volumes: batch.to_vec(), ..Default::default() };
             referenced.extend(self.find(request).await?.volumes.into_keys());
         }
         Ok(referenced)

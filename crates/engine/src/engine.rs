@@ -85,6 +85,8 @@ use crate::{ContainerState, EngineError, ExitStatus, HealthLog, HealthState, Pha
 
 /// The subdirectory of the root for the logs of removed tasks.
 pub const LOG_ARCHIVE_DIR: &str = "log-archive";
+/// The subdirectory of the root for the cache mounts of builds.
+pub const CACHE_MOUNT_DIR: &str = "build-caches";
 
 /// Engine directories and settings.
 #[derive(Debug, Clone)]

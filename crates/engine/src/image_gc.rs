@@ -1,28 +1,29 @@
-//! Image garbage collection. When disk usage is high, removes cached build contexts, and then
-//! unused images that can be pulled again, least recently used first. This keeps old service
-//! versions from filling the disk.
+//! Image garbage collection. Superseded images have a budget, and other images that can be fetched
+//! again are removed when the disk is filling up, least recently used first.
+//!
+//! The collector never removes an image that a container uses. It removes one that a service or a
+//! revision refers to only if a registry has supplied it.
 
 use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
 use std::io;
-use std::path::{Path, PathBuf};
 use std::str::FromStr;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use futures::future::BoxFuture;
 use swarm_disk::DiskSpace;
-use swarm_image::{Force, GcCandidate, ImageSummary};
+use swarm_image::{GcCandidate, ImageSummary, Result};
 
 use crate::Engine;
 
-/// Interval between disk usage checks. Shorter than the time needed to pull a multi-gigabyte image.
-const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// Interval for asking again whether the same superseded images are still referred to.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(600);
 /// Time for which the last use of an image is recorded. Bounds the records of images that users
 /// have removed.
 const USAGE_RETENTION: Duration = Duration::from_secs(30 * 24 * 3600);
 /// Minimum time since an image was pulled or used before it can be removed. More recent images are
 /// likely to be needed.
-const MIN_AGE: Duration = Duration::from_secs(3600);
+pub const MIN_AGE: Duration = Duration::from_secs(3600);
 
 /// Finds the images that are needed although no container on this node uses them.
 pub trait ImageReferences: Send + Sync {
@@ -64,107 +65,139 @@ impl FromStr for Watermarks {
     }
 }
 
-/// Runs garbage collection for the filesystem that contains `dir` until dropped.
-pub async fn run(
+impl Watermarks {
+    /// Returns whether garbage collection starts.
+    pub fn is_high(self, space: &DiskSpace) -> bool {
+        self.0.is_some_and(|(high, _)| bytes_above(space, high) > 0)
+    }
+
+    /// Returns the bytes to free until garbage collection stops.
+    pub fn excess(self, space: &DiskSpace) -> u64 {
+        self.0.map_or(0, |(_, low)| bytes_above(space, low))
+    }
+}
+
+fn bytes_above(space: &DiskSpace, percent: u64) -> u64 {
+    (space.total_bytes / 100 * (100 - percent)).saturating_sub(space.free_bytes)
+}
+
+/// Removes the unused images of a node.
+pub struct ImageCollector {
     engine: Engine,
     references: Box<dyn ImageReferences>,
-    watermarks: Watermarks,
-    dir: PathBuf,
-) {
-    let Watermarks(Some((high_watermark, low_watermark))) = watermarks else { return };
-    let mut last_used = HashMap::new();
-
-    loop {
-        tokio::time::sleep(CHECK_INTERVAL).await;
-        let now = SystemTime::now();
-        last_used.extend(images_in_use(&engine).into_iter().map(|id| (id, now)));
-        last_used.retain(|_, used_at| *used_at + USAGE_RETENTION > now);
-
-        if disk_usage_percent(&dir).await < high_watermark {
-            continue;
-        }
-        if let Err(error) = remove_build_contexts(&engine, &dir, low_watermark, now).await {
-            tracing::warn!(%error, "failed to remove cached build contexts");
-        }
-        if let Err(error) =
-            remove_unused_images(&engine, &*references, &dir, low_watermark, &mut last_used, now)
-                .await
-        {
-            tracing::warn!(%error, "failed to remove unused images");
-        }
-    }
+    pub watermarks: Watermarks,
+    /// Time at which a container was last seen to use each image, by image ID.
+    last_used: HashMap<String, SystemTime>,
+    /// The superseded images and the budget of the last check, and its time.
+    last_check: Option<(Vec<GcCandidate>, u64, Instant)>,
 }
 
-/// Removes contexts one at a time until disk usage is below `low_watermark` percent. Recent ones
-/// are kept unless the disk is so full that it rejects new images.
-async fn remove_build_contexts(
-    engine: &Engine,
-    dir: &Path,
-    low_watermark: u64,
-    now: SystemTime,
-) -> io::Result<()> {
-    for record in engine.images().contexts().records() {
-        if disk_usage_percent(dir).await < low_watermark {
-            break;
+impl ImageCollector {
+    pub fn new(
+        engine: Engine,
+        references: Box<dyn ImageReferences>,
+        watermarks: Watermarks,
+    ) -> Self {
+        Self { engine, references, watermarks, last_used: HashMap::new(), last_check: None }
+    }
+
+    /// Removes the oldest superseded images that nothing refers to, until the rest fit in
+    /// `max_bytes`. Returns their number.
+    pub async fn trim_superseded(&mut self, max_bytes: u64) -> Result<usize> {
+        if self.watermarks.0.is_none() {
+            return Ok(0);
         }
 
-        let images = engine.images().clone();
-        let removal = tokio::task::spawn_blocking(move || {
-            let is_recent = record.used_at + MIN_AGE > now;
-            if is_recent && images.check_disk_space().is_ok() {
-                return Ok(false);
-            }
-            images.contexts().remove(&record.id)
+        let mut images = self.unused_candidates().await?;
+        images.retain(|image| image.is_superseded);
+        let is_checked = self.last_check.as_ref().is_some_and(|(checked, budget, time)| {
+            *checked == images && *budget <= max_bytes && time.elapsed() < RECHECK_INTERVAL
         });
-        if removal.await?? {
-            tracing::info!("removed cached build context to free disk space");
+        if is_checked {
+            return Ok(0);
         }
+        self.last_check = Some((images.clone(), max_bytes, Instant::now()));
+
+        // The managers are asked only if necessary.
+        if self.sizes(&images).await?.iter().sum::<u64>() <= max_bytes {
+            return Ok(0);
+        }
+        let referenced = self.referenced_ids(&images).await?;
+        images.retain(|image| !referenced.contains(&image.id));
+
+        let size: u64 = self.sizes(&images).await?.iter().sum();
+        self.remove_last(images, size.saturating_sub(max_bytes)).await
     }
-    Ok(())
-}
 
-/// Removes images one at a time until disk usage is below `low_watermark` percent.
-async fn remove_unused_images(
-    engine: &Engine,
-    references: &dyn ImageReferences,
-    dir: &Path,
-    low_watermark: u64,
-    last_used: &mut HashMap<String, SystemTime>,
-    now: SystemTime,
-) -> swarm_image::Result<()> {
-    let candidates = engine.images().gc_candidates().await?;
-    last_used.retain(|id, _| candidates.iter().any(|candidate| candidate.id == *id));
-    let candidates = eviction_order(candidates, last_used, now);
-    let protected = protected_images(engine, references, &candidates).await?;
-
-    for candidate in candidates.iter().filter(|candidate| !protected.contains(&candidate.id)) {
-        if disk_usage_percent(dir).await < low_watermark {
-            break;
-        }
-        // A container may have been created from the image since it was listed.
-        if !images_in_use(engine).contains(&candidate.id) {
-            engine.images().remove(&candidate.digest, Force::Yes, HashMap::new()).await?;
-            tracing::info!(image = candidate.id, "removed unused image to free disk space");
-        }
+    /// Deletes the unpacked files of the images that are kept only for a rollback.
+    pub async fn remove_idle_layers(&self) -> Result<()> {
+        let engine = self.engine.clone();
+        self.engine.images().remove_idle_layers(move || images_in_use(&engine)).await
     }
-    Ok(())
-}
 
-/// Returns the IDs of the candidates that are in no registry and that a service may refer to, by
-/// digest or by ID.
-async fn protected_images(
-    engine: &Engine,
-    references: &dyn ImageReferences,
-    candidates: &[GcCandidate],
-) -> swarm_image::Result<HashSet<String>> {
-    let ids: HashSet<&String> = candidates.iter().map(|candidate| &candidate.id).collect();
-    let mut images = engine.images().list().await?;
-    images.retain(|image| image.repo_digests.is_empty() && ids.contains(&image.id));
+    /// Removes images that have not been used recently, until `bytes` are freed.
+    pub async fn remove_least_recently_used(&mut self, bytes: u64) -> Result<usize> {
+        let candidates = self.unused_candidates().await?;
+        let mut images = eviction_order(candidates, &self.last_used, SystemTime::now());
 
-    Ok(references.referenced_ids(&images).await.unwrap_or_else(|error| {
-        tracing::warn!(%error, "keeping unused images that were not pulled from a registry");
-        images.into_iter().map(|image| image.id).collect()
-    }))
+        let irreplaceable: Vec<_> = images.iter().filter(|i| !i.was_pulled).cloned().collect();
+        let protected = self.referenced_ids(&irreplaceable).await?;
+        images.retain(|image| !protected.contains(&image.id));
+        images.reverse();
+        self.remove_last(images, bytes).await
+    }
+
+    /// Returns the candidates that no container uses, newest first, and records the use of the rest.
+    async fn unused_candidates(&mut self) -> Result<Vec<GcCandidate>> {
+        let now = SystemTime::now();
+        let in_use = images_in_use(&self.engine);
+        self.last_used.extend(in_use.iter().map(|id| (id.clone(), now)));
+        self.last_used.retain(|_, used_at| *used_at + USAGE_RETENTION > now);
+
+        let mut candidates = self.engine.images().gc_candidates().await?;
+        candidates.retain(|candidate| !in_use.contains(&candidate.id));
+        Ok(candidates)
+    }
+
+    /// Returns the IDs of the `candidates` that a service or a revision may refer to.
+    async fn referenced_ids(&self, candidates: &[GcCandidate]) -> Result<HashSet<String>> {
+        let ids: HashSet<String> = candidates.iter().map(|image| image.id.clone()).collect();
+        if ids.is_empty() {
+            return Ok(ids);
+        }
+
+        let mut images = self.engine.images().list().await?;
+        images.retain(|image| ids.contains(&image.id));
+        Ok(self.references.referenced_ids(&images).await.unwrap_or_else(|error| {
+            tracing::warn!(%error, "keeping unused images that a service may refer to");
+            ids
+        }))
+    }
+
+    async fn sizes(&self, images: &[GcCandidate]) -> Result<Vec<u64>> {
+        let digests = images.iter().map(|image| image.digest.clone()).collect();
+        self.engine.images().additional_sizes(digests).await
+    }
+
+    /// Removes images from the end of the list until `bytes` are freed. Returns their number.
+    async fn remove_last(&self, images: Vec<GcCandidate>, mut bytes: u64) -> Result<usize> {
+        let sizes = self.sizes(&images).await?;
+        let mut digests = HashSet::new();
+        for (image, size) in images.into_iter().zip(sizes).rev() {
+            if bytes == 0 {
+                break;
+            }
+            bytes = bytes.saturating_sub(size);
+            digests.insert(image.digest);
+        }
+
+        let engine = self.engine.clone();
+        let count = self.engine.images().collect(digests, move || images_in_use(&engine)).await?;
+        if count > 0 {
+            tracing::info!(count, "removed unused images to free disk space");
+        }
+        Ok(count)
+    }
 }
 
 /// Returns the images that are old enough to remove, least recently used first.
@@ -186,14 +219,6 @@ fn eviction_order(
 /// Returns the IDs of the images used by containers, including stopped containers.
 fn images_in_use(engine: &Engine) -> HashSet<String> {
     engine.list().iter().flat_map(|container| container.image_ids()).collect()
-}
-
-/// Returns the disk usage in percent, or 0 on error so that no images are removed.
-async fn disk_usage_percent(dir: &Path) -> u64 {
-    let dir = dir.to_owned();
-    let space = tokio::task::spawn_blocking(move || DiskSpace::measure(&dir)).await;
-    let Ok(Ok(space)) = space else { return 0 };
-    100 - (space.free_bytes.saturating_mul(100) / space.total_bytes.max(1)).min(100)
 }
 
 #[cfg(test)]
@@ -218,6 +243,8 @@ mod tests {
             digest: String::new(),
             id: id.to_owned(),
             stored_at: ago(hours),
+            was_pulled: true,
+            is_superseded: false,
         };
         let candidates = vec![
             candidate("new", 0),

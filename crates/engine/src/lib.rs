@@ -24,7 +24,6 @@ pub mod volume;
 
 pub use diff::{Change, ChangeKind};
 pub use disk_usage::dir_size;
-pub use engine::{LOG_ARCHIVE_DIR, LogDrivers, LogRetention};
 pub use engine::pressure::{NetworkMounts, Pressure, PressureSources};
 pub use engine::{
     Attachment, ContainerAction, ContainerEvent, DEFAULT_PATH, DEFAULT_STOP_GRACE_PERIOD, Engine,
@@ -32,6 +31,7 @@ pub use engine::{
     SessionInput, SessionTerminal, Traffic, TrafficCounters, VolumePause, WaitCondition,
     read_traffic,
 };
+pub use engine::{CACHE_MOUNT_DIR, LOG_ARCHIVE_DIR, LogDrivers, LogRetention};
 pub use error::EngineError;
 pub use log::{LogLine, LogOptions, LogStream};
 pub use runtime_config::{RuntimeConfig, UnknownRuntime};

@@ -12,6 +12,7 @@ mod runtime;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::{Parser, Subcommand, ValueEnum};
 use swarm_agent::describe::kernel_hostname;
@@ -172,8 +173,8 @@ pub struct Args {
     /// (repeatable)
     #[arg(long, value_name = "DIR", default_values = swarm_engine::plugin::DEFAULT_DIRS)]
     pub plugin_dir: Vec<PathBuf>,
-    /// Remove unused images when disk usage reaches HIGH percent, until it is LOW percent ("off" to
-    /// disable). Only images that can be pulled again are removed
+    /// Remove unused images and build cache when disk usage reaches HIGH percent, until it is LOW
+    /// percent ("off" to keep all images)
     #[arg(long, value_name = "HIGH:LOW", default_value = "85:75")]
     pub image_gc: Watermarks,
     /// Default log driver for containers (json-file, local, none, syslog, journald, fluentd, gelf,
@@ -183,6 +184,12 @@ pub struct Args {
     /// Set a default option for containers that use the default log driver (repeatable)
     #[arg(long, value_parser = parse_label, value_name = "KEY=VALUE")]
     pub log_opt: Vec<(String, String)>,
+    /// Keep the logs of removed tasks for this time after their last line (e.g., 30d or 12h)
+    #[arg(long, default_value = "7d", value_name = "DURATION", value_parser = swarm_api::duration::parse_with_days)]
+    pub log_retention: Duration,
+    /// Limit container logs to this share of the disk
+    #[arg(long, default_value = "10", value_name = "PERCENT", value_parser = clap::value_parser!(u8).range(1..=100))]
+    pub log_budget: u8,
     /// Format of the log written to standard error
     #[arg(long, default_value = "text", value_name = "FORMAT")]
     pub log_format: LogFormat,

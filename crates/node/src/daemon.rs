@@ -8,7 +8,6 @@ use swarm_agent::ImageService;
 use swarm_agent::images::service::FetcherSource;
 use swarm_budget::Budgets;
 use swarm_engine::Phase;
-use swarm_engine::image_gc;
 use swarm_plugin::Plugins;
 use swarm_rpc::images_server::ImagesServer;
 use swarm_rpc::node_control_server::NodeControlServer;
@@ -101,6 +100,7 @@ pub async fn run(
     let support = crate::support::collector(&membership);
     let docker =
         DockerApi::serve(&host, router.clone(), containers.clone(), plugins, support).await?;
+    crate::collector::spawn(host.clone(), docker.api.clone());
     crate::reload::spawn(&host, hangups, docker.api.clone());
     let webhooks = crate::gitops::start(&membership, router.clone());
     let remote_ports = remote_access::serve(
@@ -178,18 +178,10 @@ fn new_containers(host: &Host) -> Containers {
     host.containers.get_or_init(|| containers).clone()
 }
 
-/// Handles revoked network attachments and removes unused images until the daemon stops.
+/// Handles revoked network attachments until the daemon stops.
 fn spawn_maintenance(host: &Host, containers: &Containers) {
     let revocations = handle_revocations(host.attachments.clone(), containers.clone());
     tokio::spawn(host.cancel.clone().run_until_cancelled_owned(revocations));
-
-    let gc = image_gc::run(
-        host.engine.clone(),
-        Box::new(host.cluster_references()),
-        host.args.image_gc,
-        host.args.state_dir.clone(),
-    );
-    tokio::spawn(host.cancel.clone().run_until_cancelled_owned(gc));
 }
 
 /// Repairs the node's networks until the daemon stops. A panic is fatal for the daemon.

@@ -20,6 +20,7 @@ mod address;
 mod args;
 mod attachments;
 mod audit;
+mod collector;
 mod config;
 mod daemon;
 mod docker;

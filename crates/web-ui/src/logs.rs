@@ -145,7 +145,8 @@ impl LineBuffer {
             return;
         }
 
-        let mut text = String::from_utf8_lossy(&data[..data.len().min(MAX_LINE_BYTES)]).into_owned();
+        let mut text =
+            String::from_utf8_lossy(&data[..data.len().min(MAX_LINE_BYTES)]).into_owned();
         if data.len() > MAX_LINE_BYTES {
             text.push('…');
         }
@@ -179,7 +180,7 @@ struct LogFollower {
     stream: MessageStream,
     lines: LineBuffer,
     read_errors: Vec<String>,
-    /// Time before which lines have expired, until the page is told.
+    /// Time before which lines have expired, until it is sent.
     expired_before: Option<i64>,
     is_closed: bool,
     /// Whether the log is complete and no more lines can follow.

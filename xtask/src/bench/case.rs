@@ -140,6 +140,13 @@ const CASES: &[Case] = &[
         "50,000 lines per second to a syslog receiver",
         Program::example(LAB_PACKAGE, "logs"),
     ),
+    program(
+        "node/log-search",
+        "A time range, and a search against ripgrep: MEGABYTES",
+        Program::example(LAB_PACKAGE, "log_search")
+            .with_sizes(&["20"], &["1000"])
+            .with_packages(&["ripgrep"]),
+    ),
 ];
 
 /// Creates a cluster of the system and measures it once. The caller removes the cluster.

@@ -74,7 +74,8 @@ impl Program {
         Self { tools, ..self }
     }
 
-    /// Adds system packages that no test needs. Each must have a program of the same name.
+    /// Adds system packages that no test needs. They are installed unless each has a program of
+    /// the same name.
     pub const fn with_packages(self, packages: &'static [&'static str]) -> Self {
         Self { packages, ..self }
     }

@@ -50,6 +50,7 @@ pub const SUITES: &[Suite] = &[
     Suite { name: "differential", uses_seed: false, run: run_differential },
     Suite { name: "recipes", uses_seed: false, run: run_recipes },
     Suite { name: "standby", uses_seed: false, run: run_standby },
+    Suite { name: "retention", uses_seed: false, run: run_retention },
     Suite { name: "network-policy", uses_seed: true, run: run_network_policy },
     Suite { name: "upgrade", uses_seed: false, run: run_upgrade },
     Suite { name: "last-release", uses_seed: false, run: run_last_release },
@@ -171,6 +172,10 @@ fn run_recipes(release: &Release, _: u64) -> Result<()> {
 fn run_standby(release: &Release, _: u64) -> Result<()> {
     let tools = ["databases", "mkfs.xfs", "postgresql", "python3"];
     run_tests(release, "volumes::standby::qualification::", &tools)
+}
+
+fn run_retention(release: &Release, _: u64) -> Result<()> {
+    run_tests(release, "retention::qualification::", &[])
 }
 
 fn run_network_policy(release: &Release, seed: u64) -> Result<()> {

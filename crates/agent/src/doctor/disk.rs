@@ -2,11 +2,13 @@
 
 use swarm_api::DiskPressure;
 use swarm_api::disk_pressure::Level;
+use swarm_api::size::format_decimal;
 use swarm_api::time::UnixTime;
 use swarm_problem::{CHECK_FAILED, Check, Kind, Object, Report, Severity};
 
 use super::Doctor;
 use crate::disk_pressure::find_write_fault;
+use crate::disk_survey::{self, Consumer};
 
 const DISK_LOW: Kind =
     Kind::new("disk-low", Severity::Warning, "The disk of a node is almost full.");
@@ -47,11 +49,12 @@ impl Check<Doctor> for DiskSpace {
             }
         }
 
-        check_pressure(&node.disk_pressure.borrow(), report);
+        let largest = node.largest_consumer.borrow().clone();
+        check_pressure(&node.disk_pressure.borrow(), largest, &node.node_info.hostname(), report);
     }
 }
 
-fn check_pressure(disk: &DiskPressure, report: &mut Report) {
+fn check_pressure(disk: &DiskPressure, largest: Option<Consumer>, node: &str, report: &mut Report) {
     let (kind, impact) = match disk.level() {
         Level::None => return,
         Level::Warning => (DISK_LOW, ""),
@@ -59,23 +62,86 @@ fn check_pressure(disk: &DiskPressure, report: &mut Report) {
         Level::Full => (DISK_FULL, "; no new data is stored"),
     };
 
-    let remedy =
-        "free disk space on that node: run 'swarmctl image rm' or delete other files on this disk";
-    report.add(&kind, Object::only("disk"), format!("{}{impact}", disk.available), remedy);
+    let mut cause = format!("{}{impact}", disk.available);
+    let mut remedy = format!("run 'swarmctl system df --node {node}' to see what uses the space");
+    if let Some(Consumer { kind, bytes }) = largest {
+        let (name, advice) = describe(&kind, node);
+        cause += &format!("; the largest consumer is {name}, with {}", format_decimal(bytes));
+        remedy = advice;
+    }
+    report.add(&kind, Object::only("disk"), cause, remedy);
+}
+
+/// Returns the name of a consumer, and how to free its space.
+fn describe(kind: &disk_survey::Kind, node: &str) -> (String, String) {
+    use disk_survey::Kind;
+
+    match kind {
+        Kind::Images => (
+            "the image store".into(),
+            format!("run 'swarmctl system prune --all --node {node}' to remove unused images"),
+        ),
+        Kind::BuildCache => {
+            ("the build cache".into(), format!("run 'swarmctl system prune --node {node}'"))
+        }
+        Kind::ArchivedLogs => (
+            "the log archive".into(),
+            "lower log-budget in /etc/swarmd/config.toml on that node, and restart swarmd".into(),
+        ),
+        Kind::Log(name) => (
+            format!("the log of container {name}"),
+            "run 'swarmctl service update --log-driver json-file --log-opt max-size=10m SERVICE', \
+             or create the container again with that option"
+                .into(),
+        ),
+        Kind::Container(name) => (
+            format!("the filesystem of container {name}"),
+            format!(
+                "delete files in it with 'swarmctl exec', or stop it and run \
+                 'swarmctl system prune --node {node}', which deletes all its files"
+            ),
+        ),
+        Kind::Volume(name) => (
+            format!("volume {name}"),
+            format!(
+                "delete data in it, enlarge the disk, or run \
+                 'swarmctl volume rm --node {node} {name}' if its data is no longer needed"
+            ),
+        ),
+        Kind::State => ("the daemon's own state".into(), "enlarge the disk".into()),
+        Kind::OtherFiles => (
+            "the data outside the state directory".into(),
+            "find it with 'du -xh --max-depth=3 / | sort -h' on that node, and delete it".into(),
+        ),
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn disk(level: Level) -> DiskPressure {
+        DiskPressure { level: level.into(), available: "1 MB left".into() }
+    }
+
     #[test]
     fn describes_the_impact() {
         let mut report = Report::default();
         for level in [Level::None, Level::Warning, Level::Full] {
-            let disk = DiskPressure { level: level.into(), available: "1 MB left".into() };
-            check_pressure(&disk, &mut report);
+            check_pressure(&disk(level), None, "w1", &mut report);
         }
         let causes: Vec<_> = report.problems.into_iter().map(|problem| problem.cause).collect();
         assert_eq!(causes, ["1 MB left", "1 MB left; no new data is stored"]);
+    }
+
+    #[test]
+    fn names_the_largest_consumer_and_its_command() {
+        let mut report = Report::default();
+        let cache = Consumer { kind: disk_survey::Kind::BuildCache, bytes: 650_000_000 };
+        check_pressure(&disk(Level::Warning), Some(cache), "w1", &mut report);
+
+        let problem = &report.problems[0];
+        assert!(problem.cause.contains("is the build cache, with 650"), "{}", problem.cause);
+        assert_eq!(problem.remedy, "run 'swarmctl system prune --node w1'");
     }
 }

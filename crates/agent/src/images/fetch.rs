@@ -30,6 +30,7 @@ mod keep;
 mod min_throughput;
 mod prefetch;
 pub mod progress;
+mod spares;
 mod transfer;
 
 use min_throughput::MinThroughput;

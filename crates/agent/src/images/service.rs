@@ -241,10 +241,18 @@ impl ImageService {
         let has_forbidden_local_copy =
             restriction.is_some() && self.engine.images().get(reference).await.is_ok();
         if !has_forbidden_local_copy {
-            let found = match (self.fetcher)() {
-                Some(fetcher) => fetcher.find_on_peers(reference).await,
-                None => None,
-            };
+            let mut found = None;
+            if let Some(fetcher) = (self.fetcher)() {
+                // The lost manager may have moved the tag in its last seconds, so a spare copy is
+                // treated like a cached tag: with a warning, and never in place of a running image.
+                let spare = |manifest_digest| FindImageResponse {
+                    manifest_digest,
+                    is_cached_tag: true,
+                    ..FindImageResponse::default()
+                };
+                found = fetcher.find_on_peers(reference).await;
+                found = found.or_else(|| fetcher.find_spare(reference).map(spare));
+            }
             let Some(found) = found else { return Err(to_status(error)) };
             if restriction.is_none_or(|restriction| restriction.repository_allowed) {
                 return Ok(found);

@@ -27,8 +27,6 @@ use crate::session::{BuildSession, BuilderState};
 use crate::stage::Stage;
 use crate::variables::GlobalArgs;
 
-/// Maximum size in bytes of the contexts, the cache mounts and the layers that no image references.
-const MAX_CACHE_SIZE: u64 = 20 << 30;
 /// Build argument that replaces the `check` directive.
 const CHECK_ARG: &str = "BUILDKIT_DOCKERFILE_CHECK";
 /// Build argument that replaces the `syntax` directive.
@@ -55,6 +53,7 @@ impl Builder {
                 git,
                 cache_mount_dir,
                 empty_steps: EmptyStepCache::default(),
+                collector: tokio::sync::Mutex::default(),
                 locks: Mutex::default(),
             }),
         }
@@ -84,19 +83,13 @@ impl Builder {
         credentials: Arc<dyn Credentials>,
         events: mpsc::Sender<Event>,
     ) -> Result<BuildResult> {
-        tokio::select! {
+        let result = tokio::select! {
             result = self.run(request, context, credentials, &events) => result,
             () = events.closed() => Err(BuildError::Interrupted),
-        }
-    }
+        };
 
-    /// Clears the build cache if the disk is too full for a build. Fails if that is not enough.
-    pub(crate) async fn ensure_disk_space(&self) -> Result<()> {
-        if self.images().check_disk_space().is_err() {
-            self.trim_cache(0).await?;
-            self.images().check_disk_space()?;
-        }
-        Ok(())
+        self.clean_up_after_build(result.as_ref().err()).await;
+        result
     }
 
     async fn run(
@@ -172,12 +165,7 @@ impl Builder {
             warn(events, plan.target, message).await;
         }
 
-        let result = finalize(&session, ImageState::clone(&state))?;
-        drop(session);
-        if let Err(error) = self.trim_cache(MAX_CACHE_SIZE).await {
-            tracing::warn!(%error, "failed to trim build cache");
-        }
-        Ok(result)
+        finalize(&session, ImageState::clone(&state))
     }
 }
 

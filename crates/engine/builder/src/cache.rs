@@ -5,14 +5,11 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
 use swarm_dockerfile::Instruction;
-use swarm_image::{CachedStep, History, Image, ImageStore};
+use swarm_image::{CachedStep, History, Image, ImageStore, STEP_COMMENT_PREFIX};
 
 use crate::error::Result;
 use crate::image_state::ImageState;
 
-/// Prefix of the cache key in an image history comment. This lets images built on other nodes serve
-/// as a cache source.
-const KEY_PREFIX: &str = "step ";
 /// Maximum length of a step's `created_by` text in bytes. A command includes all `ARG` variables,
 /// which could add megabytes to each of thousands of steps.
 const MAX_CREATED_BY_LEN: usize = 8 << 10;
@@ -81,7 +78,7 @@ pub fn steps_from_image(image: &Image) -> Vec<(String, CachedStep)> {
     let mut layer_count = 0;
     for entry in &image.history {
         layer_count += usize::from(!entry.empty_layer);
-        let Some(key) = entry.comment.strip_prefix(KEY_PREFIX) else { continue };
+        let Some(key) = entry.comment.strip_prefix(STEP_COMMENT_PREFIX) else { continue };
         let step = CachedStep {
             key: key.to_owned(),
             layers: image.layers.iter().take(layer_count).cloned().collect(),
@@ -97,7 +94,10 @@ pub fn steps_from_image(image: &Image) -> Vec<(String, CachedStep)> {
 
 /// Returns the cache keys of the steps in a history.
 pub fn step_keys(history: &[History]) -> impl Iterator<Item = String> {
-    history.iter().filter_map(|entry| entry.comment.strip_prefix(KEY_PREFIX)).map(str::to_owned)
+    history
+        .iter()
+        .filter_map(|entry| entry.comment.strip_prefix(STEP_COMMENT_PREFIX))
+        .map(str::to_owned)
 }
 
 /// Removes the steps of classic builds whose images have been removed. A history only keeps a step
@@ -119,7 +119,7 @@ pub fn push_history(state: &mut ImageState, key: &str, created_by: String, has_l
     state.history.push(History {
         created: state.created.clone(),
         created_by: truncate_created_by(created_by),
-        comment: format!("{KEY_PREFIX}{key}"),
+        comment: format!("{STEP_COMMENT_PREFIX}{key}"),
         empty_layer: !has_layer,
     });
     state.image_id = None;

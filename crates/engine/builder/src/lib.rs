@@ -17,6 +17,7 @@
 //! - `download` and `git`: fetch remote sources.
 //! - `cache`: looks up previous steps by `cache_key`, a digest of all their inputs.
 //! - `cache_import`: adds the steps of other images.
+//! - `collection`: the budgets of the cache and of superseded images.
 //! - `result`: the build result, which is stored as an image or exported as files.
 //! - `dialect`: selects the rules of BuildKit or of Docker's `classic` builder.
 //! - `changes`: applies instructions to an image configuration, for `commit` and `import`.
@@ -33,6 +34,7 @@ mod changes;
 mod chmod;
 mod chown;
 mod classic;
+mod collection;
 mod context_sync;
 mod copy;
 mod credentials;

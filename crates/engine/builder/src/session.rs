@@ -29,6 +29,8 @@ pub(crate) struct BuilderState {
     /// Root directory of the cache mounts.
     pub cache_mount_dir: PathBuf,
     pub empty_steps: EmptyStepCache,
+    /// Set once the daemon has started. The lock lets one collection run at a time.
+    pub collector: tokio::sync::Mutex<Option<swarm_engine::image_gc::ImageCollector>>,
     /// Locks for exclusive use of a cache mount, or of a stack's quota.
     pub locks: Mutex<HashMap<String, Weak<tokio::sync::Mutex<()>>>>,
 }

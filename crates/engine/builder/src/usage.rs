@@ -8,12 +8,15 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use swarm_build_context::ContextRecord;
 use swarm_engine::dir_size;
-use swarm_image::CachedStep;
+use swarm_image::StepUsage;
 use tokio::task::spawn_blocking;
 
 use crate::builder::Builder;
 use crate::error::{BuildError, Result};
 use crate::mounts::{CONTENT_DIR, ID_FILE};
+
+/// Maximum number of prunes for one limit.
+const MAX_TRIM_ROUNDS: usize = 8;
 
 /// The type of a build cache record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -87,8 +90,7 @@ impl PrunePolicy {
     }
 
     fn select(&self, mut records: Vec<CacheRecord>) -> Vec<CacheRecord> {
-        let mut unshared_size: u64 =
-            records.iter().filter(|record| !record.is_shared).map(|record| record.size).sum();
+        let mut unshared_size = unshared_size(&records);
         records.sort_by_key(|record| record.last_used);
 
         let mut selected = Vec::new();
@@ -108,22 +110,11 @@ impl Builder {
     /// Lists all build cache records.
     pub async fn cache_records(&self) -> Result<Vec<CacheRecord>> {
         let images = self.inner.engine.images();
-        let mut image_layers = BTreeSet::new();
-        for summary in images.list().await? {
-            // Skip images that were removed concurrently.
-            if let Ok(image) = images.get(&summary.id).await {
-                image_layers.extend(image.layers.into_iter().map(|layer| layer.digest));
-            }
-        }
-
         let mut records = Vec::new();
-        for step in images.cached_steps() {
+        for StepUsage { step, size, is_shared } in images.step_usage().await? {
             records.push(CacheRecord {
-                size: step.size(),
-                is_shared: step
-                    .layers
-                    .last()
-                    .is_some_and(|layer| image_layers.contains(&layer.digest)),
+                size,
+                is_shared,
                 id: step.key,
                 kind: RecordKind::Step,
                 description: step.created_by,
@@ -141,7 +132,10 @@ impl Builder {
 
     /// Removes the records that `policy` selects. Returns their IDs and the number of bytes freed.
     pub async fn prune_cache(&self, policy: &PrunePolicy) -> Result<(Vec<String>, u64)> {
-        let selected = policy.select(self.cache_records().await?);
+        self.remove_records(policy.select(self.cache_records().await?)).await
+    }
+
+    async fn remove_records(&self, selected: Vec<CacheRecord>) -> Result<(Vec<String>, u64)> {
         let steps = selected.iter().filter(|record| record.kind == RecordKind::Step);
         let keys: BTreeSet<String> = steps.map(|record| record.id.clone()).collect();
 
@@ -180,21 +174,31 @@ impl Builder {
         removal.await?.map_err(BuildError::io("remove cached build context"))
     }
 
-    /// Removes the least recently used records until the unshared records total at most `max_size`
-    /// bytes.
-    pub(crate) async fn trim_cache(&self, max_size: u64) -> Result<()> {
-        // Listing the records reads every image, so first check an upper bound of their size.
-        let dir = self.inner.cache_mount_dir.clone();
-        let cache_mounts = spawn_blocking(move || list_cache_mounts(&dir)).await??;
-        let steps = self.inner.engine.images().cached_steps();
-        let sizes = steps.iter().map(CachedStep::size).chain(cache_mounts.iter().map(|m| m.size));
-        let contexts = self.images().contexts().records();
-        if sizes.chain(contexts.iter().map(|context| context.size)).sum::<u64>() > max_size {
-            let policy = PrunePolicy { keep_bytes: Some(max_size), ..PrunePolicy::default() };
-            self.prune_cache(&policy).await?;
+    /// Removes the least recently used records until the unshared ones fit in the limit, which
+    /// `max_size` derives from their current size. Keeps the records that were used after `until`.
+    pub(crate) async fn trim_cache(
+        &self,
+        max_size: impl FnOnce(u64) -> u64,
+        until: Option<u64>,
+    ) -> Result<()> {
+        let mut records = self.cache_records().await?;
+        let keep_bytes = Some(max_size(unshared_size(&records)));
+        let policy = PrunePolicy { keep_bytes, until, ..PrunePolicy::default() };
+
+        // The layer of a removed step remains while a later step builds on it, and then counts there.
+        for _ in 0..MAX_TRIM_ROUNDS {
+            let selected = policy.select(records);
+            if selected.is_empty() || self.remove_records(selected).await?.0.is_empty() {
+                break;
+            }
+            records = self.cache_records().await?;
         }
         Ok(())
     }
+}
+
+fn unshared_size(records: &[CacheRecord]) -> u64 {
+    records.iter().filter(|record| !record.is_shared).map(|record| record.size).sum()
 }
 
 fn context_record(context: ContextRecord) -> CacheRecord {

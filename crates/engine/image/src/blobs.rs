@@ -103,7 +103,7 @@ impl Blobs {
     }
 
     /// Returns the size of a blob in bytes, or `None` if it is missing.
-    fn size(&self, digest: &str) -> Option<u64> {
+    pub(super) fn size(&self, digest: &str) -> Option<u64> {
         let metadata = self.path(digest).ok()?.metadata().ok()?;
         Some(metadata.len())
     }

@@ -97,6 +97,9 @@ pub(super) struct Records {
     /// carries the same tag.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub lists: BTreeMap<String, String>,
+    /// The tagged builds of other nodes that this one keeps: digests by node ID and tag.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub spares: BTreeMap<String, BTreeMap<String, String>>,
 }
 
 impl Records {

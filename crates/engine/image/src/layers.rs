@@ -130,7 +130,7 @@ impl Layers {
     }
 
     /// Returns the total size of the layer's files in bytes, or 0 if the layer is not unpacked.
-    fn size(&self, chain_id: &str) -> Result<u64> {
+    pub(super) fn size(&self, chain_id: &str) -> Result<u64> {
         let path = self.dir.join(digest::hex_part(chain_id)?).join(SIZE_FILE);
         let text = fs::read_to_string(path).unwrap_or_default();
         Ok(text.trim().parse().unwrap_or(0))
@@ -244,17 +244,24 @@ impl Layers {
     }
 
     pub(super) fn remove(&self, chain_id: &str) -> Result<()> {
-        let path = self.dir.join(digest::hex_part(chain_id)?);
+        let Some(trash) = self.detach(chain_id)? else { return Ok(()) };
+        swarm_disk::remove_tree(&trash).context(|| format!("remove layer {chain_id}"))
+    }
 
-        // Rename first so that a crash cannot leave a partially deleted layer that appears
-        // complete.
+    /// Moves a layer to a directory that the caller must delete, unless it is not unpacked. A crash
+    /// therefore cannot leave a partially deleted layer that appears complete.
+    pub(super) fn detach(&self, chain_id: &str) -> Result<Option<PathBuf>> {
+        let path = self.dir.join(digest::hex_part(chain_id)?);
+        if !path.exists() {
+            return Ok(None);
+        }
+
         let trash = tempfile::TempDir::new_in(&self.staging_dir)
             .context(|| "create a temporary image directory".to_owned())?;
         match fs::rename(&path, trash.path().join("removed")) {
-            Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(()),
+            Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(e) => Err(e).context(|| format!("remove layer {chain_id}")),
-            Ok(()) => swarm_disk::remove_tree(&trash.keep())
-                .context(|| format!("remove layer {chain_id}")),
+            Ok(()) => Ok(Some(trash.keep())),
         }
     }
 

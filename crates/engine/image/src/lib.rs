@@ -15,6 +15,7 @@ mod build_cache;
 mod catalog;
 mod compression;
 mod config;
+mod contents;
 mod derive;
 mod digest;
 mod disk_pressure;
@@ -44,6 +45,7 @@ mod remove;
 mod repository;
 mod restriction;
 mod save;
+mod spares;
 mod summary;
 mod temp_dir;
 #[cfg(test)]
@@ -71,6 +73,7 @@ use self::blobs::Blobs;
 use self::build_cache::BuildCache;
 use self::catalog::{Catalog, ImageRecord};
 use self::config::ConfigFile;
+use self::contents::ContentsCache;
 use self::documents::DocumentCache;
 use self::error::IoContext;
 use self::layers::{KeyedLocks, Layers};
@@ -81,7 +84,7 @@ pub use self::admission::{Admission, AdmissionOptions, Candidate, PolicyViolatio
 pub use self::archive::{LoadOptions, LoadedImage};
 pub use self::artifact::{Artifact, RemoteManifest};
 pub use self::blobs::MAX_BLOB_SIZE;
-pub use self::build_cache::CachedStep;
+pub use self::build_cache::{CachedStep, STEP_COMMENT_PREFIX, StepUsage};
 pub use self::compression::decompress_any;
 pub use self::config::{Empty, Healthcheck, History, ImageConfig, InvalidPort, TooManyVariables};
 pub use self::distribution::Distribution;
@@ -107,6 +110,7 @@ pub use self::repository::{
     Attachment, CopyResult, Repository, RepositoryAccess, attachment_subject, signature_tag,
 };
 pub use self::restriction::Restriction;
+pub use self::spares::TaggedBuild;
 pub use self::summary::ImageSummary;
 pub use self::temp_dir::{TempDir, is_archive, list_archive_dirs};
 pub use self::tree::{Node, Resolution, Tree};
@@ -128,6 +132,7 @@ struct Inner {
     blobs: Blobs,
     layers: Layers,
     catalog: Catalog,
+    contents: ContentsCache,
     build_cache: BuildCache,
     contexts: ContextCache,
     /// Layers leased by running builds, keyed by build number.
@@ -154,6 +159,7 @@ impl ImageStore {
                 blobs: Blobs::open(&root)?,
                 layers: Layers::open(&root)?,
                 catalog: Catalog::open(&root)?,
+                contents: ContentsCache::default(),
                 build_cache: BuildCache::open(&root)?,
                 contexts: ContextCache::open(root.join("contexts"))
                     .context(|| "open the cache of build contexts".to_owned())?,
@@ -362,7 +368,7 @@ impl ImageStore {
             if !records.images.iter().any(|existing| existing.digest == digest) {
                 let record =
                     ImageRecord { digest, id, digests: names.digests, ..ImageRecord::default() };
-                inner.remove_content(&record, &records)?;
+                inner.remove_content(&[record], &records)?;
             }
             Err(error)
         })

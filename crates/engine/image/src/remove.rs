@@ -51,24 +51,32 @@ impl ImageStore {
         force: Force,
         in_use: HashMap<String, ImageUser>,
     ) -> Result<Vec<Removed>> {
-        let name = name.to_owned();
-        let force = force == Force::Yes;
-        self.with_catalog_lock(move |inner| inner.remove(&name, force, &in_use)).await
+        let results = self.remove_all(vec![(name.to_owned(), force)], in_use).await?;
+        results.into_iter().next().unwrap_or(Ok(Vec::new()))
+    }
+
+    /// Like [`Self::remove`] for each name, with one pass over the store. Returns their results in
+    /// the same order.
+    pub async fn remove_all(
+        &self,
+        names: Vec<(String, Force)>,
+        in_use: HashMap<String, ImageUser>,
+    ) -> Result<Vec<Result<Vec<Removed>>>> {
+        self.with_catalog_lock(move |inner| inner.remove(&names, &in_use)).await
     }
 }
 
-impl Inner {
+impl Records {
+    /// Removes a name. Returns the names that are gone, and the record if its image is gone too.
     fn remove(
-        &self,
+        &mut self,
         name: &str,
-        force: bool,
+        force: Force,
         in_use: &HashMap<String, ImageUser>,
-    ) -> Result<Vec<Removed>> {
-        let before = self.catalog.records();
-        let mut records = before.as_ref().clone();
-        let record = records.find(name)?.clone();
+    ) -> Result<(BTreeSet<String>, Option<ImageRecord>)> {
+        let record = self.find(name)?.clone();
         let user = in_use.get(&record.id);
-        let untagged = names_to_remove(&record, name, force, user)?;
+        let untagged = names_to_remove(&record, name, force == Force::Yes, user)?;
 
         // For an image without tags, the digest references take their place.
         let removes_last_tag = if record.tags.is_empty() {
@@ -79,54 +87,95 @@ impl Inner {
         let deletes_image = removes_last_tag && user.is_none();
 
         if deletes_image {
-            records.images.retain(|image| image.digest != record.digest);
-        } else if let Some(image) =
-            records.images.iter_mut().find(|image| image.digest == record.digest)
-        {
+            self.images.retain(|image| image.digest != record.digest);
+        } else if let Some(image) = self.images.iter_mut().find(|i| i.digest == record.digest) {
             image.tags.retain(|tag| !untagged.contains(tag));
             // An image that remains only for its container keeps its digest references.
             if !removes_last_tag {
                 image.digests.retain(|digest| !untagged.contains(digest));
             }
         }
-        records.lists.retain(|tag, _| !untagged.contains(tag));
+        self.lists.retain(|tag, _| !untagged.contains(tag));
+        Ok((untagged, deletes_image.then_some(record)))
+    }
+}
 
-        // A removed `name@digest` may have been the last reference to an index.
-        let mut orphaned = self.orphaned_index_blobs(&before, &records);
-        for (_, digest) in untagged.iter().filter_map(|name| name.split_once('@')) {
-            orphaned.insert(digest.to_owned());
+impl Inner {
+    pub(super) fn remove(
+        &self,
+        names: &[(String, Force)],
+        in_use: &HashMap<String, ImageUser>,
+    ) -> Result<Vec<Result<Vec<Removed>>>> {
+        let before = self.catalog.records();
+        let mut records = before.as_ref().clone();
+        let mut orphaned = BTreeSet::new();
+        let mut deleted = Vec::new();
+
+        let mut results = Vec::new();
+        for (name, force) in names {
+            results.push(records.remove(name, *force, in_use).map(|(untagged, record)| {
+                // A removed `name@digest` may have been the last reference to an index.
+                let digests = untagged.iter().filter_map(|name| name.split_once('@'));
+                orphaned.extend(digests.map(|(_, digest)| digest.to_owned()));
+
+                let mut removed: Vec<_> = untagged.into_iter().map(Removed::Untagged).collect();
+                removed.extend(record.iter().map(|record| Removed::Deleted(record.id.clone())));
+                deleted.extend(record);
+                removed
+            }));
+        }
+        if results.iter().all(Result::is_err) {
+            return Ok(results);
         }
 
+        orphaned.extend(self.orphaned_index_blobs(&before, &records));
         self.catalog.publish(records.clone())?;
-        let mut removed: Vec<Removed> = untagged.into_iter().map(Removed::Untagged).collect();
-        if deletes_image {
-            self.remove_content(&record, &records)?;
-            removed.push(Removed::Deleted(record.id));
-        }
+        self.remove_content(&deleted, &records)?;
         self.remove_unreferenced(&orphaned)?;
-        Ok(removed)
+        Ok(results)
     }
 
-    /// Deletes an image's blobs and layers that are not referenced by other images.
-    pub(super) fn remove_content(&self, record: &ImageRecord, remaining: &Records) -> Result<()> {
-        let manifest = self.read_manifest(&record.digest)?;
-        let image = self.load_image(record)?;
-        let (live_blobs, live_chains) = self.referenced_content(remaining);
-
-        for layer in &image.layers {
-            if !live_chains.contains(&layer.chain_id) {
-                self.layers.remove(&layer.chain_id)?;
-            }
+    /// Deletes the blobs and layers of `images` that are not referenced by other images.
+    pub(super) fn remove_content(&self, images: &[ImageRecord], remaining: &Records) -> Result<()> {
+        if images.is_empty() {
+            return Ok(());
         }
 
-        let indexes = self.pulled_indexes(record);
-        let digests = manifest.blobs().map(|blob| blob.digest.as_str());
-        let digests = digests.chain(indexes.iter().map(String::as_str));
-        let digests = digests.chain([record.digest.as_str()]).chain(record.pinned_digests());
-        for digest in digests.filter(|digest| !live_blobs.contains(*digest)) {
+        // The images may share documents, so all are read before any is deleted.
+        let mut blobs = BTreeSet::new();
+        let mut chains = BTreeSet::new();
+        for record in images {
+            self.add_content(record, &mut blobs, &mut chains);
+        }
+
+        let (live_blobs, live_chains) = self.referenced_content(remaining);
+        for chain_id in chains.iter().filter(|chain_id| !live_chains.contains(*chain_id)) {
+            self.layers.remove(chain_id)?;
+        }
+        for digest in blobs.iter().filter(|digest| !live_blobs.contains(*digest)) {
             self.blobs.remove(digest)?;
         }
         Ok(())
+    }
+
+    /// Adds the blob digests and chain IDs of an image.
+    fn add_content(
+        &self,
+        record: &ImageRecord,
+        blobs: &mut impl Extend<String>,
+        chains: &mut impl Extend<String>,
+    ) {
+        blobs.extend([record.digest.clone(), record.id.clone()]);
+        blobs.extend(record.pinned_digests().map(str::to_owned));
+        blobs.extend(self.pulled_indexes(record));
+
+        match self.contents(record) {
+            Ok(image) => {
+                blobs.extend(image.layers.iter().map(|layer| layer.digest.clone()));
+                chains.extend(image.layers.iter().map(|layer| layer.chain_id.clone()));
+            }
+            Err(error) => tracing::warn!(image = record.digest, %error, "failed to read image"),
+        }
     }
 
     /// Returns the blob digests and chain IDs referenced by images, the build cache and leases.
@@ -137,19 +186,9 @@ impl Inner {
         let mut blobs = HashSet::new();
         let mut chains = HashSet::new();
 
+        self.contents.retain(records);
         for record in &records.images {
-            blobs.extend([record.digest.clone(), record.id.clone()]);
-            blobs.extend(record.pinned_digests().map(str::to_owned));
-            blobs.extend(self.pulled_indexes(record));
-            match (self.read_manifest(&record.digest), self.load_image(record)) {
-                (Ok(manifest), Ok(image)) => {
-                    blobs.extend(manifest.layers.into_iter().map(|layer| layer.digest));
-                    chains.extend(image.layers.into_iter().map(|layer| layer.chain_id));
-                }
-                (Err(error), _) | (_, Err(error)) => {
-                    tracing::warn!(image = record.digest, %error, "failed to read image");
-                }
-            }
+            self.add_content(record, &mut blobs, &mut chains);
         }
         blobs.extend(records.lists.values().flat_map(|index| self.index_blobs(index)));
 

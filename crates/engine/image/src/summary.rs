@@ -55,11 +55,10 @@ impl ImageStore {
         self.with_inner(|inner| {
             let records = inner.catalog.records();
             // Skip unreadable images, which `list` reports.
-            let images = records.images.iter().filter_map(|record| inner.load_image(record).ok());
-            let layers: BTreeMap<String, u64> = images
-                .flat_map(|image| image.layers)
-                .map(|layer| (layer.digest, layer.size))
-                .collect();
+            let images: Vec<_> = records.images.iter().flat_map(|r| inner.contents(r)).collect();
+            let layers = images.iter().flat_map(|image| &image.layers);
+            let layers: BTreeMap<&String, u64> =
+                layers.map(|layer| (&layer.digest, layer.size)).collect();
             Ok((records.images.len(), layers.values().sum()))
         })
         .await

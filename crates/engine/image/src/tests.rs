@@ -1,5 +1,6 @@
 //! Tests for the image store's public API. Unpacking and pulling are tested separately.
 
+mod collection;
 pub(super) mod fixture;
 mod new_layers;
 

@@ -60,6 +60,9 @@ impl Engine {
         })?;
         let warning = self.admit_image(&spec, &spec.image, &image).await?;
 
+        // The lease protects the layers until the container is listed.
+        let lease = self.inner.images.create_lease();
+        lease.add(&image.layers);
         let mut layers = self.inner.images.layer_dirs(&image).await.map_err(EngineError::Image)?;
         layers.reverse();
         self.check_file_owners(&spec, &image).await?;
@@ -139,7 +142,8 @@ impl Engine {
         rootfs: Rootfs,
     ) -> Result<Vec<String>, EngineError> {
         let mut warnings = Vec::new();
-        let images = self.find_mounted_images(&spec, &mut warnings).await?;
+        let lease = self.inner.images.create_lease();
+        let images = self.find_mounted_images(&spec, &lease, &mut warnings).await?;
         let volumes = self.create_plugin_volumes(id, &mut spec, &rootfs.config).await?;
         let volumes = ContainerVolumes { images, ..volumes };
 

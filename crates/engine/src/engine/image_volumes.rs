@@ -54,6 +54,8 @@ impl Engine {
         target: &Path,
     ) -> Result<String, EngineError> {
         let image = self.images().get(reference).await.map_err(EngineError::Image)?;
+        let lease = self.images().create_lease();
+        lease.add(&image.layers);
         let layers = self.images().layer_dirs(&image).await.map_err(EngineError::Image)?;
 
         let path = target.to_owned();

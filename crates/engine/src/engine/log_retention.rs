@@ -62,7 +62,7 @@ impl Engine {
 
     /// Deletes the logs beyond the limits. Performs blocking I/O.
     ///
-    /// Existing containers have size options, which hold while the disk has room. Above the high
+    /// Existing containers have size options, which hold while there is disk space. Above the high
     /// watermark, their logs count toward the budget too.
     pub fn trim_logs(&self, retention: LogRetention, watermarks: Watermarks) -> io::Result<()> {
         let space = DiskSpace::measure(&self.inner.config.root)?;

@@ -29,10 +29,11 @@ struct Bind {
 }
 
 impl Engine {
-    /// Looks up and admits the images of the image mounts.
+    /// Looks up and admits the images of the image mounts, and adds them to `lease`.
     pub(super) async fn find_mounted_images(
         &self,
         spec: &ContainerSpec,
+        lease: &swarm_image::LayerLease,
         warnings: &mut Vec<String>,
     ) -> Result<BTreeMap<String, MountedImage>, EngineError> {
         let mut images = BTreeMap::new();
@@ -44,6 +45,7 @@ impl Engine {
             })?;
             warnings.extend(self.admit_image(spec, reference, &image).await?);
 
+            lease.add(&image.layers);
             let mut layers = self.images().layer_dirs(&image).await.map_err(EngineError::Image)?;
             layers.reverse();
             images.insert(reference.clone(), MountedImage { id: image.id, layers });

@@ -12,7 +12,7 @@ use super::{Batch, Cursor, Decoder, LogLine, LogOptions, LogSearch, Position, or
 
 /// Number of stored bytes that a step decodes if there is no search.
 const BATCH_SIZE: u64 = 64 << 10;
-/// Size in bytes of the buffer of a search, which has room for the largest record.
+/// Size in bytes of the buffer of a search, in which the largest record fits.
 const SEARCH_BUFFER_SIZE: usize = super::MAX_RECORD_SIZE as usize;
 /// Number of buffers that a step searches without a match.
 const BUFFERS_PER_STEP: usize = 64;
@@ -32,7 +32,11 @@ pub(super) struct Scan {
 }
 
 impl Scan {
-    pub fn open(dir: &Path, options: LogOptions, search: Option<Arc<LogSearch>>) -> io::Result<Self> {
+    pub fn open(
+        dir: &Path,
+        options: LogOptions,
+        search: Option<Arc<LogSearch>>,
+    ) -> io::Result<Self> {
         let tail = options.tail.filter(|lines| *lines > 0 && search.is_some());
         let cursor = match (options.tail, options.since) {
             (Some(lines), _) if tail.is_none() => Cursor::before_end(dir, lines, &options)?,
@@ -111,8 +115,8 @@ struct Tail {
 }
 
 impl Tail {
-    /// Adds a line. Returns an older one that may belong to the tail, but for which there is no
-    /// room.
+    /// Adds a line. Returns an older one that may belong to the tail, but that exceeds the memory
+    /// limit.
     fn push(&mut self, line: Vec<LogLine>) -> Option<Vec<LogLine>> {
         self.bytes += memory_size(&line);
         self.lines.push_back(line);

@@ -11,7 +11,7 @@ use std::time::Duration;
 use swarm_access::error::{ApiError, PeerCallError, call_peer};
 use swarm_api::id::{Id, IdBuf};
 use swarm_api::time::UnixTime;
-use swarm_api::{ImageCopy, Node, NodeRole, Service, ServiceSpec};
+use swarm_api::{ImageCopy, Node, NodeRole, Service, ServiceSpec, StackManifest};
 use swarm_control::ControlContext;
 use swarm_control::volume::reported::sanitize_error;
 use swarm_controller::{Controller, JobError, Jobs, Next};
@@ -60,13 +60,15 @@ impl Controller for ImageCopier {
             return old.is_none_or(|old| pinned_images(old) != pinned_images(service));
         }
 
-        let Some(node) = change.object::<Node>() else { return false };
+        let Some(node) = change.object::<Node>() else {
+            return change.object::<StackManifest>().is_some();
+        };
         let old = change.old::<Node>().filter(|_| change.action == Action::Updated);
         old.is_none_or(|old| old.is_ready() != node.is_ready())
     }
 
     fn inputs(&self, view: &View) -> Jobs<Trigger> {
-        let used: BTreeSet<&str> = view.all::<Service>().flat_map(pinned_images).collect();
+        let used: BTreeSet<&str> = services_and_revisions(view).flat_map(pinned_images).collect();
         let (ready, lost): (Vec<&Node>, Vec<&Node>) =
             view.all::<Node>().partition(|n| n.is_ready());
 
@@ -228,15 +230,23 @@ fn pinned_images(service: &Service) -> Vec<&str> {
     images
 }
 
+/// Returns the services, and those in the revisions of stacks, which a rollback can create again.
+fn services_and_revisions(view: &View) -> impl Iterator<Item = &Service> {
+    let revisions = view.all::<StackManifest>().flat_map(|manifest| &manifest.services);
+    view.all::<Service>().chain(revisions)
+}
+
 fn users<'v>(view: &'v View, reference: &str) -> Vec<&'v Service> {
-    view.all::<Service>().filter(|service| pinned_images(service).contains(&reference)).collect()
+    services_and_revisions(view)
+        .filter(|service| pinned_images(service).contains(&reference))
+        .collect()
 }
 
 /// Returns the ready nodes that probably have the image: the managers, the nodes with a record, and
 /// some of those that run its tasks.
 fn possible_holders<'v>(view: &'v View, reference: &str) -> Vec<&'v Node> {
     let mut task_nodes: BTreeSet<&Id<Node>> = BTreeSet::new();
-    for service in users(view, reference) {
+    for service in users(view, reference).into_iter().filter(|service| !service.id.is_empty()) {
         for task in view.tasks_by_service(service.id()).filter(|task| task.should_run()) {
             if task_nodes.len() < MAX_TASK_NODES {
                 task_nodes.extend(task.node_id());
@@ -255,7 +265,12 @@ fn possible_holders<'v>(view: &'v View, reference: &str) -> Vec<&'v Node> {
 /// Returns the nodes that may receive a copy, best first. Managers can read all images anyway. A
 /// worker gets an image only if a service could run it there.
 fn destinations<'v>(view: &'v View, reference: &str, holders: &[&Id<Node>]) -> Vec<&'v Node> {
-    let specs: Vec<_> = users(view, reference).into_iter().filter_map(Service::task_spec).collect();
+    // The constraints of a stack's revision count only if no service has the image any more.
+    let mut users = users(view, reference);
+    if users.iter().any(|service| !service.id.is_empty()) {
+        users.retain(|service| !service.id.is_empty());
+    }
+    let specs: Vec<_> = users.into_iter().filter_map(Service::task_spec).collect();
     let mut nodes: Vec<&Node> = view.all::<Node>().collect();
     nodes.retain(|node| {
         let is_allowed = node.role() == NodeRole::Manager

@@ -19,6 +19,13 @@ pub async fn clean_up(host: &Host, net: &NodeNet) -> Result<()> {
     let errors = swarm_agent::remove_containers(&host.engine).await;
     let mut failures = Failures(errors.iter().map(ToString::to_string).collect());
 
+    let engine = host.engine.clone();
+    let cleared = tokio::task::spawn_blocking(move || engine.log_archive().clear()).await;
+    failures.record(
+        "failed to remove the logs of tasks",
+        cleared.map_err(std::io::Error::from).flatten(),
+    );
+
     let released = swarm_overlay_net::floating::release_all().await;
     failures.record("failed to remove the floating addresses", released);
 

@@ -195,6 +195,12 @@ pub fn check_space_for(dir: &Path, level: Level, required: u64) -> Result<(), In
     space.check(level, required)
 }
 
+/// Returns the used bytes of the filesystem of `dir`, without the space that is reserved for root.
+pub fn used_bytes(dir: &Path) -> io::Result<u64> {
+    let disk = rustix::fs::statvfs(dir)?;
+    Ok(disk.f_blocks.saturating_sub(disk.f_bfree).saturating_mul(disk.f_frsize))
+}
+
 /// Returns whether a write failed because the disk is full or the quota is exceeded.
 pub fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)

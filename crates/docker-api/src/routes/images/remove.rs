@@ -78,7 +78,7 @@ pub async fn remove(
 }
 
 /// Removes dangling images or, with `dangling=false`, all unused images. Images that a service
-/// refers to are kept.
+/// refers to are kept. The spare copy of another node's tagged build is not dangling.
 pub async fn prune(
     State(api): State<Api>,
     audit: AuditHandle,
@@ -92,8 +92,9 @@ pub async fn prune(
     let (_, size_before) = api.engine().images().count_and_size().await?;
     let mut candidates = api.engine().images().list().await?;
     let used = used_images(&api);
+    let spares = api.engine().images().spare_digests();
     candidates.retain(|image| {
-        (image.repo_tags.is_empty() || !dangling_only)
+        (!dangling_only || (image.repo_tags.is_empty() && !spares.contains(&image.digest)))
 && created_nanos(image.created.as_deref()) <= until
 && filters.match_prune_labels(Some(&image.labels))
 // An image that is in use can only lose its spare tags.
@@ -101,11 +102,11 @@ pub async fn prune(
     });
 
     let referenced = api.system_info().references.referenced_images(&candidates).await?;
+    candidates.retain(|image| !referenced.contains(&image.id));
 
     let mut removed = Vec::new();
     let mut names = Vec::new();
-    for image in candidates.iter().filter(|image| !referenced.contains(&image.id)) {
-        let entries = prune_image(&api, image).await?;
+    for (image, entries) in candidates.iter().zip(prune_images(&api, &candidates).await?) {
         emit_removal_events(&api, &image.id, &image.labels, &entries);
         if let Some(Removed::Untagged(name) | Removed::Deleted(name)) = entries.first() {
             names.push(name.clone());
@@ -120,21 +121,29 @@ pub async fn prune(
     Ok(Json(PruneReport { images_deleted: non_empty(removed), space_reclaimed: reclaimed }))
 }
 
-/// Deletes an image or, if a container uses it, removes its spare tags.
-async fn prune_image(api: &Api, image: &ImageSummary) -> Result<Vec<Removed>> {
+/// Deletes each image or, if a container uses it, removes its spare tags. Returns the removals of
+/// each image.
+async fn prune_images(api: &Api, images: &[ImageSummary]) -> Result<Vec<Vec<Removed>>> {
     let containers = api.engine().list();
-    let users = containers.iter().filter(|container| container.image_id == image.id);
-    let used_names: Vec<&str> = users.map(|container| container.spec().image.as_str()).collect();
-    let (names, force) = if used_names.is_empty() {
-        (vec![&image.digest], Force::Yes)
-    } else {
-        (spare_tags(&image.repo_tags, &used_names), Force::No)
-    };
+    let mut names = Vec::new();
+    let mut owners = Vec::new();
+    for (index, image) in images.iter().enumerate() {
+        let users = containers.iter().filter(|container| container.image_id == image.id);
+        let used: Vec<&str> = users.map(|container| container.spec().image.as_str()).collect();
+        if used.is_empty() {
+            names.push((image.digest.clone(), Force::Yes));
+        } else {
+            let tags = spare_tags(&image.repo_tags, &used);
+            names.extend(tags.into_iter().map(|tag| (tag.clone(), Force::No)));
+        }
+        owners.resize(names.len(), index);
+    }
 
-    let mut removed = Vec::new();
-    for name in names {
-        match api.engine().images().remove(name, force, used_images(api)).await {
-            Ok(entries) => removed.extend(entries),
+    let results = api.engine().images().remove_all(names, used_images(api)).await?;
+    let mut removed = vec![Vec::new(); images.len()];
+    for (index, result) in owners.into_iter().zip(results) {
+        match result {
+            Ok(entries) => removed[index].extend(entries),
             // The image was removed, or a container was created from it, concurrently.
             Err(ImageError::NotFound(_) | ImageError::Conflict(_)) => {}
             Err(error) => return Err(error.into()),

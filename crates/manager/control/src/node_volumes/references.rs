@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_api::object::Stored;
-use swarm_api::{Node, Service, name};
+use swarm_api::stack::namespace;
+use swarm_api::{Node, Service, ServiceSpec, StackManifest, name};
 use swarm_orchestrator::volume::users::VolumeUsers;
 use swarm_raft_store::View;
 use swarm_reference::{ImageRef, is_image_id};
@@ -22,7 +23,7 @@ pub(super) fn find(view: &View, request: FindReferencesRequest) -> FindReference
         }
     }
 
-    let services_by_image = services_by_image(view);
+    let services_by_image = services_by_image(view, request.images_are_local);
     for image in request.images {
         if let Some(&service) = image_keys(&image).iter().find_map(|key| services_by_image.get(key))
         {
@@ -34,10 +35,17 @@ pub(super) fn find(view: &View, request: FindReferencesRequest) -> FindReference
 }
 
 /// Maps each of the [`image_keys`] of a service's images to the name of the service. The previous
-/// spec counts too, because a rollback needs its image.
-fn services_by_image(view: &View) -> BTreeMap<String, &str> {
+/// spec counts too, because a rollback needs its image. Earlier revisions of services and stacks keep
+/// only the images that could not be pulled again.
+fn services_by_image(view: &View, images_are_local: bool) -> BTreeMap<String, &str> {
     let copies = view.all::<Node>().flat_map(|node| &node.image_copies);
     let irreplaceable: BTreeSet<&str> = copies.map(|copy| copy.reference.as_str()).collect();
+
+    let mut revisions: Vec<(&ServiceSpec, &str)> = Vec::new();
+    for manifest in view.all::<StackManifest>() {
+        let stack = namespace(manifest.annotations.as_ref());
+        revisions.extend(manifest.services.iter().filter_map(|s| Some((s.spec.as_ref()?, stack))));
+    }
 
     let mut services = BTreeMap::new();
     for service in view.all::<Service>() {
@@ -47,14 +55,15 @@ fn services_by_image(view: &View) -> BTreeMap<String, &str> {
                 services.insert(key, service.name());
             }
         }
+        let history = service.history.iter().filter_map(|revision| revision.spec.as_ref());
+        revisions.extend(history.map(|spec| (spec, service.name())));
+    }
 
-        // Earlier revisions keep only the images that could not be pulled again.
-        for spec in service.history.iter().filter_map(|revision| revision.spec.as_ref()) {
-            let Some(container) = spec.container() else { continue };
-            let images = container.images().filter(|image| irreplaceable.contains(image));
-            for key in images.flat_map(image_keys) {
-                services.insert(key, service.name());
-            }
+    for (spec, name) in revisions {
+        let Some(container) = spec.container() else { continue };
+        let images = container.images().filter(|i| images_are_local || irreplaceable.contains(i));
+        for key in images.flat_map(image_keys) {
+            services.entry(key).or_insert(name);
         }
     }
     services

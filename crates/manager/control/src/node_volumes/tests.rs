@@ -308,7 +308,10 @@ fn finds_references_of_services_without_replicas() {
         ["docker.io/library/app:1".into(), format!("postgres@{digest}"), "postgres:16".into()];
     let images = used.iter().cloned().chain(["postgres".into(), "app:2".into()]).collect();
     let volumes = vec!["data-3".into(), "data-old".into()];
-    let found = references::find(&world.store.view(), FindReferencesRequest { volumes, images });
+    let found = references::find(
+        &world.store.view(),
+        FindReferencesRequest { volumes, images, images_are_local: false },
+    );
     assert_eq!(found.volumes, [("data-3".to_owned(), "db".to_owned())].into());
     assert_eq!(found.images, used.map(|image| (image, "db".to_owned())).into());
 }

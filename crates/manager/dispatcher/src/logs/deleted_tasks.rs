@@ -36,8 +36,9 @@ impl DeletedTasks {
         let is_valid = (1..=ID_LEN).contains(&id.len())
             && id.bytes().all(|byte| byte.is_ascii_alphanumeric())
             && *id != context.node_id;
-        let has_room = self.ids.len() < MAX_TASKS || self.ids.contains(id);
-        if is_foreign || !is_valid || !has_room || !service_ids.contains(&context.service_id) {
+        let is_within_limit = self.ids.len() < MAX_TASKS || self.ids.contains(id);
+        if is_foreign || !is_valid || !is_within_limit || !service_ids.contains(&context.service_id)
+        {
             return false;
         }
         self.ids.insert(id.clone());
