@@ -3,6 +3,7 @@
 pub mod accept;
 pub mod archive;
 pub mod block_io;
+pub mod env_file;
 pub mod filter;
 pub mod health;
 pub mod key_file;

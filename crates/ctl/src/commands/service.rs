@@ -24,7 +24,7 @@ use crate::client::Client;
 use crate::commands::container::one_off::ServiceRunFlags;
 use crate::output;
 
-pub use flags::lists::{parse_env, read_env_file};
+pub use flags::lists::parse_env;
 pub use logs::LogsFlags;
 pub use ls::{FILTERS, print as list};
 

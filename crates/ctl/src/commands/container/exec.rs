@@ -10,8 +10,9 @@ use swarm_spec::detach_keys::DetachKeys;
 use super::resolve::{NodeFlag, ResolvedContainer};
 use super::streams::{RemoteTty, StreamEnd, StreamOptions, console_size};
 use crate::client::Client;
-use crate::commands::service::{parse_env, read_env_file};
+use crate::commands::service::parse_env;
 use crate::error::SilentExit;
+use crate::input::env_file::EnvFileFlags;
 use crate::output;
 
 #[derive(Args, Debug)]
@@ -25,9 +26,8 @@ pub struct ExecFlags {
     /// Set environment variables (KEY alone uses the local value)
     #[arg(short, long, value_name = "KEY[=VALUE]")]
     env: Vec<String>,
-    /// Load environment variables from a file
-    #[arg(long, value_name = "FILE")]
-    env_file: Vec<String>,
+    #[command(flatten)]
+    env_file: EnvFileFlags,
     /// Forward STDIN to the command
     #[arg(short, long)]
     interactive: bool,
@@ -84,10 +84,7 @@ impl ExecFlags {
     }
 
     fn to_request(&self) -> Result<CreateRequest> {
-        let mut env = Vec::new();
-        for file in &self.env_file {
-            env.extend(read_env_file(file)?);
-        }
+        let mut env = self.env_file.read()?;
         env.extend(parse_env(&self.env, |name| std::env::var(name).ok())?);
 
         Ok(CreateRequest {

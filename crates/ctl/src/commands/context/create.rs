@@ -1,7 +1,8 @@
 //! `swarmctl context create`.
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
+use swarm_ca::ClientCredentials;
 use swarm_client::config::context::{Context, TlsFiles};
 use swarm_client::config::store::ContextStore;
 use swarm_client::endpoint::Endpoint;
@@ -62,7 +63,11 @@ fn parse_endpoint(text: &str) -> Result<(Vec<String>, Option<TlsFiles>)> {
     }
 
     let files = match (ca, certificate, key) {
-        (Some(ca), Some(certificate), Some(key)) => Some(TlsFiles { ca, certificate, key }),
+        (Some(ca), Some(certificate), Some(key)) => {
+            ClientCredentials::from_pem(&ca, &certificate, &key)
+                .context("invalid ca, cert or key: expected the PEM files of 'client create'")?;
+            Some(TlsFiles { ca, certificate, key })
+        }
         (None, None, None) => None,
         _ => bail!("ca, cert and key must be specified together"),
     };
@@ -73,7 +78,9 @@ fn parse_endpoint(text: &str) -> Result<(Vec<String>, Option<TlsFiles>)> {
 }
 
 fn read_file(path: &str) -> Result<String> {
-    input::read_text_file(path).with_context(|| format!("failed to read {path}"))
+    let text = input::read_text_file(path).with_context(|| format!("failed to read {path}"))?;
+    ensure!(!text.trim().is_empty(), "failed to read {path}: the file is empty");
+    Ok(text)
 }
 
 #[cfg(test)]
@@ -89,7 +96,17 @@ mod tests {
         {
             assert!(parse_endpoint(invalid).is_err(), "{invalid}");
         }
-        let complete = "host=tcp://m1,ca=/dev/null,cert=/dev/null,key=/dev/null";
-        assert!(parse_endpoint(complete).unwrap().1.is_some());
+    }
+
+    #[test]
+    fn rejects_files_without_credentials() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let path = file.path().display();
+        let endpoint = format!("host=tcp://m1,ca={path},cert={path},key={path}");
+        for (text, expected) in [("\n", "the file is empty"), ("text", "invalid ca, cert or key")] {
+            std::fs::write(file.path(), text).unwrap();
+            let error = parse_endpoint(&endpoint).err().unwrap().to_string();
+            assert!(error.contains(expected), "{error}");
+        }
     }
 }

@@ -15,6 +15,7 @@ use super::flags::{SharedFlags, lists};
 use super::{image, is_cron_job, print_warnings};
 use crate::client::{Client, call};
 use crate::input::accept::AcceptFlag;
+use crate::input::env_file::EnvFileFlags;
 use crate::input::labels;
 use crate::view::dry_run::{self, Change};
 use crate::view::progress;
@@ -46,9 +47,8 @@ pub struct CreateFlags {
     /// Set environment variables
     #[arg(short, long, value_name = "KEY[=VALUE]")]
     env: Vec<String>,
-    /// Load environment variables from a file
-    #[arg(long, value_name = "FILE")]
-    env_file: Vec<String>,
+    #[command(flatten)]
+    env_file: EnvFileFlags,
     /// Add a mount (format: type=volume|bind|tmpfs,source=...,target=...)
     #[arg(long, value_name = "MOUNT", value_parser = swarm_spec::mount::parse_csv)]
     mount: Vec<Mount>,
@@ -186,9 +186,7 @@ impl CreateFlags {
         swarm_reference::ImageRef::parse(image)?;
 
         let mut env = Vec::new();
-        for file in &self.env_file {
-            lists::add_env(&mut env, lists::read_env_file(file)?);
-        }
+        lists::add_env(&mut env, self.env_file.read()?);
         lists::add_env(&mut env, lists::parse_env(&self.env, |name| std::env::var(name).ok())?);
 
         let dns = DnsConfig {

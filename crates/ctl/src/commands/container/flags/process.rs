@@ -8,7 +8,8 @@ use swarm_docker_types::time::nanos_or_zero;
 
 use super::super::streams::console_size;
 use super::parse_pairs;
-use crate::commands::service::{parse_env, read_env_file};
+use crate::commands::service::parse_env;
+use crate::input::env_file::EnvFileFlags;
 use crate::input::health::HealthOptions;
 use crate::input::labels;
 
@@ -17,9 +18,8 @@ pub struct ProcessFlags {
     /// Set an environment variable (KEY alone uses the local value; repeatable)
     #[arg(short, long, value_name = "KEY[=VALUE]")]
     env: Vec<String>,
-    /// Load environment variables from a file (repeatable)
-    #[arg(long, value_name = "FILE")]
-    env_file: Vec<String>,
+    #[command(flatten)]
+    env_file: EnvFileFlags,
     /// Replace the image's ENTRYPOINT ("" to clear it)
     #[arg(long, value_name = "COMMAND")]
     entrypoint: Option<String>,
@@ -77,10 +77,7 @@ impl ProcessFlags {
     /// Adds the flags to the request. `will_attach` indicates that a client will attach before the
     /// container starts.
     pub fn apply(&self, will_attach: bool, request: &mut CreateRequest) -> Result<()> {
-        let mut env = Vec::new();
-        for file in &self.env_file {
-            env.extend(read_env_file(file)?);
-        }
+        let mut env = self.env_file.read()?;
         env.extend(parse_env(&self.env, |name| std::env::var(name).ok())?);
 
         let CreateRequest { config, host_config, .. } = request;

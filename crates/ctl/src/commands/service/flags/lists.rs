@@ -7,9 +7,6 @@ use swarm_api::{
     ConfigReference, FileTarget, NetworkAttachmentConfig, PlacementPreference, PortConfig,
     SecretReference, Ulimit, constraint, defaults,
 };
-use swarm_compose::{dotenv, env_file};
-
-use crate::{input, output};
 
 /// Parses `KEY=VALUE` entries. A bare key takes its value from `lookup` and is omitted if unset.
 pub fn parse_env(flags: &[String], lookup: impl Fn(&str) -> Option<String>) -> Result<Vec<String>> {
@@ -23,29 +20,6 @@ pub fn parse_env(flags: &[String], lookup: impl Fn(&str) -> Option<String>) -> R
         }
     }
     Ok(entries)
-}
-
-/// Reads the variables of an `--env-file`. As in Docker, the values are verbatim.
-pub fn read_env_file(path: &str) -> Result<Vec<String>> {
-    let data = input::read_file(path)?;
-    let text = swarm_text::decode_lossy(&data);
-    let entries = env_file::parse(&text).with_context(|| path.to_owned())?;
-
-    let compose = dotenv::parse(&text, &BTreeMap::new(), &BTreeMap::new());
-    if let Some(difference) = env_file::first_difference(&entries, &compose) {
-        output::warning(format_args!("{path}: {difference}: using the values as they are written"));
-    }
-
-    let mut variables = Vec::new();
-    for dotenv::Entry { line, name, value, .. } in entries {
-        match value.or_else(|| std::env::var(&name).ok()) {
-            Some(value) => variables.push(format!("{name}={value}")),
-            None => {
-                output::warning(format_args!("{path}: line {line}: {}", env_file::UNSET_WARNING))
-            }
-        }
-    }
-    Ok(variables)
 }
 
 fn env_name(entry: &str) -> &str {
