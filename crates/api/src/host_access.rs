@@ -100,14 +100,21 @@ pub fn parse_device(text: &str) -> Result<Device, InvalidDevice> {
         return Ok(Device { source: text.into(), ..Device::default() });
     }
 
-    let parts: Vec<&str> = text.split(':').collect();
-    let (source, target, access) = match parts[..] {
-        [source] => (source, source, "rwm"),
-        [source, mode] if is_access(mode) => (source, source, mode),
-        [source, target] => (source, target, "rwm"),
-        [source, target, access] if is_access(access) => (source, target, access),
-        _ => return Err(invalid()),
+    let (paths, access) = match text.rsplit_once(':') {
+        Some((paths, access)) if is_access(access) => (paths, access),
+        _ => (text, "rwm"),
     };
+
+    // The paths in `/dev/serial/by-path` have colons, so the target starts at the next `/dev/`. A
+    // source with a colon needs a target, or else a mistyped access would become part of it.
+    let (source, target) = match paths.find(":/dev/") {
+        Some(colon) => (&paths[..colon], &paths[colon + 1..]),
+        None if paths.contains(':') => return Err(invalid()),
+        None => (paths, paths),
+    };
+    if paths == text && target.contains(':') {
+        return Err(invalid());
+    }
 
     if ![source, target].iter().all(|path| path.starts_with("/dev/")) {
         return Err(invalid());
@@ -177,9 +184,12 @@ mod tests {
             ("/dev/sda:/dev/xvda", "/dev/sda:/dev/xvda:rwm"),
             ("/dev/sda:/dev/xvda:rw", "/dev/sda:/dev/xvda:rw"),
             ("vendor.com/class=name", "vendor.com/class=name"),
+            ("/dev/by-path/0:2:1.0:/dev/tty", "/dev/by-path/0:2:1.0:/dev/tty:rwm"),
+            ("/dev/by-path/0:2:/dev/by-path/0:2:r", "/dev/by-path/0:2:/dev/by-path/0:2:r"),
         ] {
             assert_eq!(format_device(&parse_device(text).unwrap()), expected);
         }
+        assert_eq!(parse_device("/dev/a:1:/dev/b:2:r").unwrap().source, "/dev/a:1");
         for invalid in
             ["", "kvm", "/etc/passwd", "/dev/a:/etc/b", "/dev/a:/dev/b:x", "/dev/a:b:c:d"]
         {

@@ -57,7 +57,7 @@ fn parse_device(item: &View<'_>) -> Result<Device, Diagnostic> {
         return Ok(Device { source: source.to_owned(), ..Device::default() });
     }
 
-    // Unlike in the short syntax, the paths can have colons. The managers validate them.
+    // The managers validate the paths.
     Ok(Device { source: source.into(), target: target.into(), access: permissions.into() })
 }
 

@@ -51,14 +51,15 @@ fn check_hook_counts(container: &ContainerSpec) -> Result<(), ApiError> {
 fn check_devices(container: &ContainerSpec) -> Result<(), ApiError> {
     let devices = container.host_access.iter().flat_map(|access| &access.devices);
     for device in devices {
-        // The parser of the `--device` syntax is the only validator, so the device is formatted and
-        // parsed. That syntax cannot express a colon in a path, as `/dev/serial/by-path` has them.
-        let mut device = device.clone();
-        if !host_access::is_cdi_device(&device) {
-            device.source = device.source.replace(':', "%3A");
-            device.target = device.target.replace(':', "%3A");
+        // The parser of the `--device` syntax is the only validator. Docker clients read and write
+        // that syntax, so it must preserve the device.
+        let text = host_access::format_device(device);
+        let parsed = host_access::parse_device(&text).map_err(invalid)?;
+        if parsed != *device && !host_access::is_cdi_device(device) {
+            return Err(ApiError::Invalid(format!(
+                "invalid device {text:?}: expected two paths in /dev, and an access such as rwm"
+            )));
         }
-        host_access::parse_device(&host_access::format_device(&device)).map_err(invalid)?;
     }
     Ok(())
 }
