@@ -142,7 +142,17 @@ fn ssh_repository_is_built(f: &Fixture) {
     f.git.start_ssh(&f.cluster, "m1");
     f.git.write("app/Dockerfile", "FROM busybox\nRUN echo built from git >/text\n");
     let command = "command: sh -c 'cat /text; exec sleep 1000'";
-    let service = format!("services:\n  web:\n    build: .\n    init: true\n    {command}\n");
+    let service = format!(
+        "services:
+  web:
+    <<: &app
+      image: notes/app
+      init: true
+      {command}
+    build: .
+  worker: *app
+"
+    );
     let commit = f.git.push("app", &service);
     f.ctl(&format!("secret create key {}", f.git.path("user_key").display())).ok();
     let follow = |known_hosts: &str, flags: &str| {
@@ -153,7 +163,9 @@ fn ssh_repository_is_built(f: &Fixture) {
     assert!(f.error(&follow("other_hosts", "-q")).contains("sync failed"));
     f.ctl(&follow("known_hosts", "-d")).ok();
     f.wait_state("m1", "app", "synced", &commit);
-    f.cluster.wait_logged("m1", "app_web", "built from git");
+    for service in ["app_web", "app_worker"] {
+        f.cluster.wait_logged("m1", service, "built from git");
+    }
 }
 
 fn lost_image_is_rebuilt(f: &Fixture) {

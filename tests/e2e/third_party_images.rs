@@ -90,9 +90,18 @@ fn registry_outage_does_not_change_a_running_service() {
     assert_eq!(run(inspect), deployed);
     drop(registry);
 
+    for (command, remedy) in [
+        ("stack deploy -c compose.yaml shop".to_owned(), "--resolve-image changed"),
+        (format!("service update -d --image {image} shop_app"), "omit --image"),
+        (format!("service create -d --name other {image}"), "--no-resolve-image"),
+    ] {
+        let output = run(&format!("! swarmctl {command}"));
+        assert!(output.contains("failed to look up") && output.contains(remedy), "{output}");
+    }
+    run("swarmctl stack deploy --resolve-image changed -c compose.yaml shop");
+    assert_eq!(run(inspect), deployed);
+
     for command in [
-        "swarmctl stack deploy -c compose.yaml shop".to_owned(),
-        format!("swarmctl service update -d --image {image} shop_app"),
         format!("{docker} service update -d --image {image} shop_app"),
         format!("{docker} stack deploy -d -c compose.yaml shop"),
     ] {

@@ -9,12 +9,12 @@ pub mod transfer;
 
 use swarm_api::{Platform, ServiceSpec};
 use swarm_reference::ImageRef;
-use swarm_rpc::{ErrorReason, ResolveImageRequest, ResolveImageResponse};
+use swarm_rpc::{ErrorReason, GetServiceRequest, ResolveImageRequest, ResolveImageResponse};
 
 pub use error::ImageError;
 
 use crate::frontend::Frontend;
-use crate::{CallError, Client};
+use crate::{CallError, Client, call};
 
 /// An image digest and its platforms, resolved from a registry or the connected node.
 #[derive(Clone, Debug, PartialEq)]
@@ -101,8 +101,8 @@ pub fn add_default_tag(spec: &mut ServiceSpec) {
 #[derive(Clone, Debug, PartialEq)]
 pub enum Lookup {
     Current(PinnedImage),
-    /// The registry has failed, and a node has an earlier copy of the tag. It can start a new
-    /// service, but must not replace the image of a running one, which may be newer.
+    /// The registry has failed, and a node has an earlier copy of the tag. It must not replace the
+    /// image of a running service, which may be newer.
     Stale {
         image: PinnedImage,
         cause: String,
@@ -113,7 +113,28 @@ pub enum Lookup {
     },
 }
 
+/// The registry has not answered, so the image that the cluster has may not be the tag's current one.
+#[derive(Debug, thiserror::Error)]
+#[error("failed to look up the current image of {image}: {cause}")]
+pub struct MayBeOutdated {
+    image: String,
+    cause: String,
+}
+
 impl Lookup {
+    /// Fails if a deployment of `name` would succeed with an earlier image of that tag: a node's
+    /// copy, or the one that a service keeps if `is_deployed`.
+    pub fn require_current(&self, name: &str, is_deployed: bool) -> Result<(), MayBeOutdated> {
+        let cause = match self {
+            // A name with a digest cannot have a newer image.
+            _ if name.contains('@') => return Ok(()),
+            Self::Stale { cause, .. } => cause,
+            Self::Failed { cause } if is_deployed => cause,
+            Self::Current(_) | Self::Failed { .. } => return Ok(()),
+        };
+        Err(MayBeOutdated { image: name.to_owned(), cause: cause.clone() })
+    }
+
     /// Interprets the outcome of a `ResolveImage` call.
     pub fn from_result(result: Result<ResolveImageResponse, tonic::Status>) -> Self {
         let mut response = match result {
@@ -164,6 +185,21 @@ pub async fn look_up(
     }
 }
 
+/// Returns whether `service`, whose image is `current`, would stay on an earlier image if its tag has
+/// moved. That is not so if its tasks have yet to pull the tag.
+pub async fn is_deployed(
+    client: &Client,
+    service: &str,
+    current: &PinnedImage,
+) -> Result<bool, CallError> {
+    if current.reference.contains('@') {
+        return Ok(true);
+    }
+    let request = GetServiceRequest { service: service.to_owned() };
+    let counts = call!(client, get_service, request)?.counts;
+    Ok(counts.is_some_and(|counts| counts.running > 0))
+}
+
 /// Like [`look_up`], for an image that replaces no other.
 pub async fn resolve(
     client: &Client,
@@ -191,6 +227,23 @@ mod tests {
         let mut spec = ServiceSpec::default();
         pinned.apply(&mut spec);
         assert_eq!(PinnedImage::from_spec(&spec), Some(pinned));
+    }
+
+    #[test]
+    fn earlier_image_of_a_tag_is_not_accepted_as_current() {
+        let image = PinnedImage { reference: "web:1@sha256:0".into(), platforms: Vec::new() };
+        let stale = Lookup::Stale { image: image.clone(), cause: "timeout".into() };
+        let failed = Lookup::Failed { cause: "timeout".into() };
+        for (lookup, name, expected) in [
+            (&Lookup::Current(image), "web:1", [true, true]),
+            (&stale, "web:1", [false, false]),
+            (&failed, "web:1", [true, false]),
+            (&failed, "web@sha256:0", [true, true]),
+        ] {
+            let is_accepted =
+                [false, true].map(|is_deployed| lookup.require_current(name, is_deployed).is_ok());
+            assert_eq!(is_accepted, expected, "{lookup:?}");
+        }
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Errors from the deployment pipeline.
 
 use crate::CallError;
-use crate::image::ImageError;
+use crate::image::{ImageError, MayBeOutdated};
 
 /// Error returned by a failed deployment. The message includes its causes.
 #[derive(Debug, thiserror::Error)]
@@ -12,6 +12,8 @@ pub enum DeployError {
     Build { location: String, error: ImageError },
     #[error("failed to push image {image}: {error}")]
     Push { image: String, error: ImageError },
+    #[error(transparent)]
+    Outdated(#[from] MayBeOutdated),
 }
 
 impl DeployError {
@@ -22,7 +24,7 @@ impl DeployError {
             Self::Build { error, .. } => error.is_transient(),
             // The cluster registry accepts every image that was built, unless it is unavailable or
             // full.
-            Self::Push { .. } => true,
+            Self::Push { .. } | Self::Outdated(_) => true,
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Builds the images of a stack on the connected node. Images are pushed to the cluster registry if
 //! one exists; otherwise other nodes fetch them from this node.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use swarm_api::object::Stored;
@@ -12,6 +12,7 @@ use swarm_reference::ImageRef;
 use swarm_rpc::GetClusterRequest;
 
 use super::error::DeployError;
+use super::mounts::{built_names, normalize, service_image};
 use crate::build::{
     BuildOptions, BuildRestriction, BuildSecrets, ContextSource, ImageBuild, OPERATOR_TAG,
     REPOSITORY_TAG, build_image,
@@ -27,6 +28,9 @@ use crate::{Client, call};
 pub struct ServiceBuild {
     /// Index of the service in the stack spec.
     pub index: usize,
+    /// Indexes of the services that name the image without building it.
+    #[serde(default)]
+    pub users: Vec<usize>,
     /// Key of the service in the Compose file.
     pub key: String,
     /// Position and path of the section, for messages.
@@ -39,20 +43,23 @@ pub struct ServiceBuild {
     pub input_digest: Option<String>,
 }
 
-/// Gives `spec` the image of the existing service instead of building one, and returns its
-/// reference. Returns `None` if the service is new.
-pub fn keep_deployed_image(spec: &mut ServiceSpec, existing: &[Service]) -> Option<String> {
-    let stored = existing.iter().find(|service| service.spec_name() == spec.name())?;
-    let image = PinnedImage::from_spec(stored.spec.as_ref()?)?;
-    image.apply(spec);
-
-    let labels = &mut spec.annotations.get_or_insert_default().labels;
-    for key in [IMAGE_LABEL, BUILD_LABEL] {
-        if let Some(value) = stored.labels().and_then(|labels| labels.get(key)) {
-            labels.insert(key.to_owned(), value.clone());
-        }
+/// Sets the `users` of `builds`. If several builds have one image name, the first has the users.
+pub fn find_image_users(stack: &StackSpec, builds: &mut [ServiceBuild]) {
+    let mut by_image: BTreeMap<String, Vec<usize>> = BTreeMap::new();
+    let builders: BTreeSet<usize> = builds.iter().map(|build| build.index).collect();
+    for index in (0..stack.services.len()).filter(|index| !builders.contains(index)) {
+        let image = normalize(service_image(stack, index).unwrap_or_default());
+        by_image.entry(image).or_default().push(index);
     }
-    Some(image.reference)
+
+    for build in builds {
+        let image = normalize(service_image(stack, build.index).unwrap_or_default());
+        build.users = by_image.remove(&image).unwrap_or_default();
+    }
+}
+
+fn spec_mut(stack: &mut StackSpec, index: usize) -> Option<&mut ServiceSpec> {
+    Some(stack.services.get_mut(index)?.spec.get_or_insert_default())
 }
 
 /// The party that controls the Dockerfiles of a stack.
@@ -124,10 +131,11 @@ impl StackBuilds<'_> {
     /// Sets the image names of restricted builds.
     pub(super) fn rename(&self, stack: &mut StackSpec) {
         for build in self.services {
-            if let Some(name) = self.author.image_name(build)
-                && let Some(service) = stack.services.get_mut(build.index)
-            {
-                *image_mut(service.spec.get_or_insert_default()) = name;
+            let Some(name) = self.author.image_name(build) else { continue };
+            for index in build.indexes() {
+                if let Some(spec) = spec_mut(stack, index) {
+                    image_mut(spec).clone_from(&name);
+                }
             }
         }
     }
@@ -149,8 +157,7 @@ impl StackBuilds<'_> {
         };
 
         for build in self.services {
-            let Some(service) = stack.services.get_mut(build.index) else { continue };
-            let spec = service.spec.get_or_insert_default();
+            let Some(spec) = spec_mut(stack, build.index) else { continue };
 
             // An operator can forge the build label to make any image look reusable. If that image
             // lacks a signature, it is therefore built again instead of being signed as it is.
@@ -169,10 +176,11 @@ impl StackBuilds<'_> {
                 labels.insert(BUILD_LABEL.to_owned(), label);
             }
             // The next deployment compares this label with its own build result.
-            labels.insert(IMAGE_LABEL.to_owned(), pinned.reference);
+            labels.insert(IMAGE_LABEL.to_owned(), pinned.reference.clone());
+            build.share(stack, &pinned);
         }
 
-        Ok(self.services.iter().map(|build| build.index).collect())
+        Ok(self.services.iter().flat_map(ServiceBuild::indexes).collect())
     }
 
     /// Returns the service's current image if it was built from the same input and still exists. A
@@ -265,6 +273,51 @@ impl StackBuilds<'_> {
 }
 
 impl ServiceBuild {
+    /// Gives the service, and the services and mounts that name its image, the image that it has in
+    /// `existing` instead of building one. Returns that image, or `None` if the service is new.
+    pub fn keep_deployed_image(
+        &self,
+        stack: &mut StackSpec,
+        existing: &[Service],
+    ) -> Option<String> {
+        let names = built_names(stack, std::slice::from_ref(self));
+        let spec = spec_mut(stack, self.index)?;
+        let stored = existing.iter().find(|service| service.spec_name() == spec.name())?;
+        let image = PinnedImage::from_spec(stored.spec.as_ref()?)?;
+        image.apply(spec);
+
+        let labels = &mut spec.annotations.get_or_insert_default().labels;
+        for key in [IMAGE_LABEL, BUILD_LABEL] {
+            if let Some(value) = stored.labels().and_then(|labels| labels.get(key)) {
+                labels.insert(key.to_owned(), value.clone());
+            }
+        }
+
+        self.share(stack, &image);
+        let specs = stack.services.iter_mut().filter_map(|service| service.spec.as_mut());
+        for mount in specs.flat_map(image::mounts_mut) {
+            if names.contains_key(&normalize(&mount.source)) {
+                mount.source.clone_from(&image.reference);
+            }
+        }
+        Some(image.reference)
+    }
+
+    /// Gives `image` to the services that name it. Its name in the Compose file can belong to a
+    /// stranger on Docker Hub.
+    fn share(&self, stack: &mut StackSpec, image: &PinnedImage) {
+        for index in &self.users {
+            if let Some(spec) = spec_mut(stack, *index) {
+                image.apply_to_declared(spec);
+            }
+        }
+    }
+
+    /// Returns the indexes of all services that run the image.
+    fn indexes(&self) -> impl Iterator<Item = usize> {
+        std::iter::once(self.index).chain(self.users.iter().copied())
+    }
+
     fn error(&self, error: ImageError) -> DeployError {
         DeployError::Build { location: self.location.clone(), error }
     }
@@ -306,7 +359,39 @@ fn check_restricted(name: &str, options: &BuildOptions) -> Result<(), ImageError
 
 #[cfg(test)]
 mod tests {
+    use swarm_api::{Annotations, ServiceDeclaration};
+
     use super::*;
+
+    fn spec(name: &str, image: &str) -> Option<ServiceSpec> {
+        let annotations = Some(Annotations { name: name.into(), ..Annotations::default() });
+        let mut spec = ServiceSpec { annotations, ..ServiceSpec::default() };
+        image.clone_into(image_mut(&mut spec));
+        Some(spec)
+    }
+
+    #[test]
+    fn services_that_name_a_built_image_get_that_image() {
+        let images = [
+            ("migrate", "docker.io/notes/app:latest"),
+            ("web", "notes/app"),
+            ("old", "notes/app:1"),
+        ];
+        let services = images.map(|(name, image)| ServiceDeclaration {
+            spec: spec(name, image),
+            ..Default::default()
+        });
+        let mut stack = StackSpec { services: services.into(), ..StackSpec::default() };
+        let mut builds = [ServiceBuild { index: 1, key: "web".into(), ..ServiceBuild::default() }];
+        find_image_users(&stack, &mut builds);
+        assert_eq!(builds[0].users, [0]);
+
+        let built = "notes/web:swarm-build@sha256:1";
+        let existing = [Service { spec: spec("web", built), ..Service::default() }];
+        builds[0].keep_deployed_image(&mut stack, &existing).unwrap();
+        let images = [0, 1, 2].map(|index| service_image(&stack, index).unwrap());
+        assert_eq!(images, [built, built, "notes/app:1"]);
+    }
 
     #[test]
     fn restriction_rejects_privileged_options_and_foreign_names() {

@@ -6,9 +6,10 @@ use swarm_api::mount::Type;
 use swarm_api::{Mount, Service, ServiceSpec, StackSpec};
 use swarm_reference::ImageRef;
 
-use super::pin::Resolver;
+use super::error::DeployError;
+use super::pin::{Fallback, Resolver};
 use super::{Pipeline, ServiceBuild};
-use crate::{CallError, image};
+use crate::image;
 
 /// Returns the names by which a mount can refer to the image of each build, with the index of its
 /// service. As in Compose, these are the image's name and the service's key.
@@ -22,11 +23,11 @@ pub(super) fn built_names(stack: &StackSpec, builds: &[ServiceBuild]) -> BTreeMa
     names
 }
 
-fn service_image(stack: &StackSpec, index: usize) -> Option<&str> {
+pub(super) fn service_image(stack: &StackSpec, index: usize) -> Option<&str> {
     Some(&stack.services.get(index)?.spec.as_ref()?.container()?.image)
 }
 
-fn normalize(name: &str) -> String {
+pub(super) fn normalize(name: &str) -> String {
     match ImageRef::parse(name) {
         Ok(image) => image.familiar(),
         Err(_) => name.to_owned(),
@@ -42,7 +43,7 @@ impl Pipeline<'_> {
         built: &BTreeMap<String, usize>,
         existing: &[Service],
         warnings: &mut Vec<String>,
-    ) -> Result<BTreeSet<String>, CallError> {
+    ) -> Result<BTreeSet<String>, DeployError> {
         let mut built_images = BTreeMap::new();
         for (name, index) in built {
             if let Some(image) = service_image(stack, *index) {
@@ -50,7 +51,7 @@ impl Pipeline<'_> {
             }
         }
 
-        let mut resolver = Resolver::new(self.client, self.frontend);
+        let mut resolver = Resolver::new(self.client, self.frontend, self.resolve_image);
         let mut unresolved = BTreeSet::new();
         for service in &mut stack.services {
             let Some(spec) = &mut service.spec else { continue };
@@ -70,7 +71,12 @@ impl Pipeline<'_> {
                     continue;
                 }
 
-                let resolved = resolver.resolve(&name, current.is_some()).await?;
+                let fallback = match &current {
+                    Some(source) if source.contains('@') => Fallback::Deployed,
+                    Some(_) => Fallback::Tag,
+                    None => Fallback::None,
+                };
+                let resolved = resolver.resolve(&name, fallback).await?;
                 match resolved.map(|image| image.reference).or(current) {
                     Some(pinned) => mount.source = pinned,
                     None => {
@@ -81,7 +87,7 @@ impl Pipeline<'_> {
             }
         }
 
-        warnings.extend(resolver.into_warnings());
+        warnings.extend(resolver.warnings);
         Ok(unresolved)
     }
 }

@@ -7,14 +7,15 @@ use swarm_api::stack::IMAGE_LABEL;
 use swarm_api::{PullPolicy, Service, ServiceSpec};
 use swarm_reference::ImageRef;
 
+use super::error::DeployError;
+use crate::Client;
 use crate::frontend::Frontend;
 use crate::image::{self, Lookup, PinnedImage, image_mut};
-use crate::{CallError, Client};
 
 /// Policy for registry lookups.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum ResolveImage {
-    /// Resolve on every deployment.
+    /// Resolve on every deployment, and fail instead of using an earlier image of a tag.
     Always,
     /// Resolve only if the image in the Compose file has changed.
     Changed,
@@ -41,77 +42,66 @@ impl ResolveImage {
     }
 }
 
+/// The image to which a service or mount falls back.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Fallback {
+    None,
+    /// The same tag, which the nodes have yet to pull.
+    Tag,
+    /// An image that the tag had at an earlier deployment.
+    Deployed,
+}
+
 /// Looks up the digests of images, and remembers the result for each name.
 pub(super) struct Resolver<'a> {
     client: &'a Client,
     frontend: &'a dyn Frontend,
+    policy: ResolveImage,
     results: BTreeMap<String, Lookup>,
-    /// Warnings about the images for which a node's earlier copy is used.
-    stale: BTreeSet<String>,
-    /// Warnings about the images that stay as they were deployed, by the name of the image.
-    kept: BTreeMap<String, String>,
+    /// Warnings about the images that their registries have not resolved.
+    pub(super) warnings: BTreeSet<String>,
 }
 
 impl<'a> Resolver<'a> {
-    pub(super) fn new(client: &'a Client, frontend: &'a dyn Frontend) -> Self {
-        let results = BTreeMap::new();
-        Self { client, frontend, results, stale: BTreeSet::new(), kept: BTreeMap::new() }
-    }
-
-    /// Returns the warnings about the images that their registries have not resolved.
-    pub(super) fn into_warnings(self) -> Vec<String> {
-        self.stale.into_iter().chain(summarize_kept(self.kept)).collect()
+    pub(super) fn new(
+        client: &'a Client,
+        frontend: &'a dyn Frontend,
+        policy: ResolveImage,
+    ) -> Self {
+        Self { client, frontend, policy, results: BTreeMap::new(), warnings: BTreeSet::new() }
     }
 
     /// Returns the pinned image, or `None` if it cannot be resolved. An image that this client may
-    /// not use is an error, unless the caller has a deployed image to fall back to.
+    /// not use is an error, unless the caller has a fallback.
     pub(super) async fn resolve(
         &mut self,
         name: &str,
-        has_fallback: bool,
-    ) -> Result<Option<PinnedImage>, CallError> {
+        fallback: Fallback,
+    ) -> Result<Option<PinnedImage>, DeployError> {
         let lookup = match self.results.get(name).cloned() {
             Some(lookup) => lookup,
             None => match image::look_up(self.client, self.frontend, name).await {
                 Ok(lookup) => lookup,
                 // Not remembered: another service may name the same image without having a
                 // fallback.
-                Err(_) if has_fallback => return Ok(None),
-                Err(error) => return Err(error),
+                Err(_) if fallback != Fallback::None => return Ok(None),
+                Err(error) => return Err(error.into()),
             },
         };
         self.results.insert(name.to_owned(), lookup.clone());
 
-        if has_fallback && let Some(warning) = lookup.kept_image_warning(name) {
-            // A name with a digest cannot have a newer image.
-            if !name.contains('@') {
-                self.kept.insert(name.to_owned(), warning);
-            }
-            return Ok(None);
+        if self.policy == ResolveImage::Always {
+            lookup.require_current(name, fallback == Fallback::Deployed)?;
         }
-
-        self.stale.extend(lookup.stale_image_warning(name));
+        self.warnings.extend(lookup.stale_image_warning(name));
         Ok(lookup.into_image())
     }
-}
-
-/// Returns one warning for all images that are kept, because an outage of a registry affects every
-/// image of a stack.
-fn summarize_kept(mut warnings: BTreeMap<String, String>) -> Option<String> {
-    let (_, first) = warnings.pop_first()?;
-    if warnings.is_empty() {
-        return Some(first);
-    }
-
-    let others: Vec<String> = warnings.into_keys().collect();
-    Some(format!("{first} (also kept after a failed lookup: {})", others.join(", ")))
 }
 
 /// Pins the image of each service. Returns the images that could not be resolved.
 ///
 /// If the Compose file still names the image of the last deployment, the service's current digest
-/// is the fallback for an unreachable registry and for an image that this client is not allowed to
-/// use.
+/// is the fallback for an image that this client is not allowed to use.
 pub(super) async fn pin_images(
     client: &Client,
     frontend: &dyn Frontend,
@@ -119,8 +109,8 @@ pub(super) async fn pin_images(
     existing: &[Service],
     policy: ResolveImage,
     warnings: &mut Vec<String>,
-) -> Result<BTreeSet<String>, CallError> {
-    let mut resolver = Resolver::new(client, frontend);
+) -> Result<BTreeSet<String>, DeployError> {
+    let mut resolver = Resolver::new(client, frontend, policy);
     let mut unresolved = BTreeSet::new();
 
     for spec in specs {
@@ -135,7 +125,14 @@ pub(super) async fn pin_images(
         } else if never_pulls {
             select_image(image::resolve_local(client, &name).await, current)
         } else {
-            let pinned = select_image(resolver.resolve(&name, current.is_some()).await?, current);
+            let fallback = match &current {
+                Some(current) => {
+                    let is_deployed = image::is_deployed(client, spec.name(), current).await?;
+                    if is_deployed { Fallback::Deployed } else { Fallback::Tag }
+                }
+                None => Fallback::None,
+            };
+            let pinned = select_image(resolver.resolve(&name, fallback).await?, current);
             if pinned.is_none() {
                 unresolved.insert(name);
             }
@@ -148,7 +145,7 @@ pub(super) async fn pin_images(
         }
     }
 
-    warnings.extend(resolver.into_warnings());
+    warnings.extend(resolver.warnings);
     Ok(unresolved)
 }
 

@@ -1,10 +1,10 @@
 //! Pins a service image to a digest on creation or image change, so that all nodes run the same
 //! image.
 
-use anyhow::Result;
+use anyhow::{Result, anyhow};
 use swarm_api::mount::Type;
 use swarm_api::{Mount, ServiceSpec};
-use swarm_client::image::{Lookup, look_up};
+use swarm_client::image::{Lookup, is_deployed, look_up};
 pub use swarm_client::image::{PinnedImage, add_default_tag, image_mut, resolve_local};
 use swarm_reference::ImageRef;
 
@@ -17,19 +17,18 @@ use crate::output::json_progress::ProgressOutput;
 async fn resolve(client: &Client, image: &str) -> Result<Option<PinnedImage>> {
     let frontend = Terminal::new(ProgressOutput::Quiet);
     let lookup = look_up(client, &frontend, image).await;
-    Ok(accept(lookup.map_err(|error| client.convert_error(error))?, image))
+    accept(lookup.map_err(|error| client.convert_error(error))?, image)
 }
 
-/// Returns the image that was found, with a warning if it is stale.
-fn accept(lookup: Lookup, image: &str) -> Option<PinnedImage> {
-    if let Some(warning) = lookup.stale_image_warning(image) {
-        output::warning(warning);
-    }
-    lookup.into_image()
+/// Returns the image that was found. Fails if it may be outdated.
+fn accept(lookup: Lookup, image: &str) -> Result<Option<PinnedImage>> {
+    let remedy = "try again, or add --no-resolve-image to use the image that the nodes have";
+    lookup.require_current(image, false).map_err(|error| anyhow!("{error}: {remedy}"))?;
+    Ok(lookup.into_image())
 }
 
-/// Like [`resolve`], but for an update of `service`. If the service already runs the image, and the
-/// registry has failed or this client is not allowed to use it, returns the current pinned image.
+/// Like [`resolve`], but for an update of `service`. If the service already has the image, fails if
+/// the registry has failed, and returns the current image if this client may not use the tag.
 pub async fn resolve_for_update(
     client: &Client,
     service: &str,
@@ -43,16 +42,16 @@ pub async fn resolve_for_update(
 
     let spec = super::find(client, service).await?.spec;
     let current = spec.as_ref().and_then(PinnedImage::from_spec);
-    let is_pinned = |current: &PinnedImage| current.reference.contains('@') || lookup.is_err();
-    let Some(current) = current.filter(|current| current.is_pin_of(image) && is_pinned(current))
-    else {
-        return Ok(accept(lookup?, image));
+    let Some(current) = current.filter(|current| current.is_pin_of(image)) else {
+        return accept(lookup?, image);
     };
+    let Ok(lookup) = lookup else { return Ok(Some(current)) };
 
-    if let Some(warning) = lookup.ok().and_then(|lookup| lookup.kept_image_warning(image)) {
-        output::warning(warning);
-    }
-    Ok(Some(current))
+    let deployed = is_deployed(client, service, &current).await;
+    let deployed = deployed.map_err(|error| client.convert_error(error))?;
+    let remedy = "try again, or omit --image to keep the current image";
+    lookup.require_current(image, deployed).map_err(|error| anyhow!("{error}: {remedy}"))?;
+    Ok(deployed.then_some(current))
 }
 
 /// Warns about images that could not be pinned, separated by commas.
