@@ -7,6 +7,7 @@
 //! - [`history`]: revisions and rollbacks; [`plan`]: the effect of a deployment or rollback.
 //! - [`editor`], [`draft`], [`deployer`]: editing and deploying Compose files.
 //! - [`settings`], [`variables`]: the forms for a service, and for the variables of a stack.
+//! - [`running`]: how the forms show and keep the values that differ from the files.
 //! - [`removal`]: what the removal of a stack deletes and keeps.
 //! - [`git`], [`follow`]: the status and the settings of a followed repository.
 //! - [`migration`]: where each stack runs during a migration from Docker Swarm.
@@ -23,6 +24,7 @@ pub mod list;
 pub mod migration;
 pub mod plan;
 pub mod removal;
+pub mod running;
 pub mod settings;
 pub mod source;
 pub mod source_diff;

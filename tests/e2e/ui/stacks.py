@@ -52,7 +52,6 @@ def roll_back(page):
     expect(page.locator(".diff del")).to_contain_text("${GREETING}")
     click(page, "History", "Roll back…")
     expect(page.locator(".object-change ins")).to_contain_text("hello")
-    expect(page.locator("main")).to_contain_text("does not restore the stack's variables")
     click(page, "Roll back")
     expect(page.locator("#toast")).to_contain_text("Rolled back shop to revision 1")
 

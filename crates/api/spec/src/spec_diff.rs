@@ -1,6 +1,8 @@
 //! Field-level comparison of specs. The comparison follows the protobuf descriptors, so it covers
 //! new fields automatically.
 
+mod merge;
+
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::LazyLock;
 
@@ -11,6 +13,8 @@ use prost_types::{DescriptorProto, EnumDescriptorProto, FieldDescriptorProto};
 use swarm_api::{
     ConfigSpec, FieldChange, NetworkSpec, SecretSpec, ServiceSpec, duration, sanitize, schema, time,
 };
+
+pub use merge::apply_changes;
 
 /// Path prefix of a service's environment variables, which are compared by name.
 const ENV_PREFIX: &str = "task.container.env.";
@@ -86,12 +90,15 @@ impl Schema {
 struct Encoded<'a> {
     number: u64,
     bytes: &'a [u8],
+    /// The whole field, including its key.
+    raw: &'a [u8],
 }
 
 /// Splits an encoded message into its values, keyed by field number.
 fn split(mut data: &[u8]) -> Option<BTreeMap<u32, Vec<Encoded<'_>>>> {
     let mut fields = BTreeMap::<u32, Vec<Encoded<'_>>>::new();
     while !data.is_empty() {
+        let start = data;
         let (tag, wire_type) = decode_key(&mut data).ok()?;
         let mut value = Encoded::default();
         let length = match wire_type {
@@ -105,6 +112,7 @@ fn split(mut data: &[u8]) -> Option<BTreeMap<u32, Vec<Encoded<'_>>>> {
         };
 
         (value.bytes, data) = data.split_at_checked(length)?;
+        value.raw = &start[..start.len() - data.len()];
         fields.entry(tag).or_default().push(value);
     }
     Some(fields)
@@ -206,7 +214,10 @@ impl Fields {
     }
 }
 
-fn format_scalar(field: &FieldDescriptorProto, Encoded { number, bytes }: Encoded<'_>) -> String {
+fn format_scalar(
+    field: &FieldDescriptorProto,
+    Encoded { number, bytes, .. }: Encoded<'_>,
+) -> String {
     match field.r#type() {
         Type::String => String::from_utf8_lossy(bytes).into_owned(),
         Type::Bool => (number != 0).to_string(),

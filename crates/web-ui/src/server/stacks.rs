@@ -283,8 +283,12 @@ async fn roll_back(
     }
 
     let message = format!("Rolled back {stack} to revision {}", query.revision);
-    let request =
-        RollbackStackRequest { stack, revision: query.revision, expected_state: query.state };
+    let request = RollbackStackRequest {
+        stack,
+        revision: query.revision,
+        expected_state: query.state,
+        restore_secrets: false,
+    };
     let result = StackChange::Rollback(request).commit(client).await?;
     Ok(stack::with_warnings(message, &result.warnings))
 }

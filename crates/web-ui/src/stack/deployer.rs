@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use maud::{Html, html};
 use prost::Message;
-use swarm_api::{Service, VariableChanges};
-use swarm_client::deploy::{DeployError, Pipeline, ResolveImage, keep_deployed_image};
+use swarm_api::{Service, StackInputs, StackVariables, VariableChanges};
+use swarm_client::deploy::{DeployError, Pipeline, ResolveImage};
 use swarm_client::frontend::{Frontend, Unattended};
 use swarm_client::stack::{StackChange, list_services};
 use swarm_client::{CallError, Client, call};
@@ -20,7 +20,7 @@ use tonic::Code;
 
 use super::draft::{Draft, DraftFiles, editable_files, stored_files};
 use super::source::missing_reason;
-use super::{get, latest_revision, plan, source_diff};
+use super::{get, latest_revision, plan, running, source_diff};
 
 /// Error returned if a draft cannot be previewed or deployed.
 #[derive(Debug, thiserror::Error)]
@@ -122,16 +122,34 @@ impl Deployer {
         client: &Client,
         draft: &Draft,
     ) -> Result<(ApplyStackRequest, Vec<String>), DraftError> {
-        let mut files = self.files(client, draft).await?;
+        let services = list_services(client, draft.stack()).await?;
+        let (mut files, base) = self.files(client, draft, &services).await?;
         let request = RevealStackVariablesRequest { stack: draft.stack().to_owned() };
-        let stored = call!(client, reveal_stack_variables, request)?.variables;
-        files.options.variables = stored.unwrap_or_default().values;
-        draft.variables.apply_to(&mut files.options.variables);
+        let revealed = call!(client, reveal_stack_variables, request)?;
+        let stored = revealed.variables.unwrap_or_default();
 
+        let recorded = revealed.inputs.clone().unwrap_or_default();
+        let recorded = recorded.without_variables(&stored.unset);
+        files.options.fallback = recorded.without_variables(&draft.variables.remove).into();
+        files.options.variables.clone_from(&stored.values);
+        draft.variables.apply_to(&mut files.options.variables);
         let mut stack = self.converter.convert(&files).await?;
-        if !stack.builds.is_empty() {
-            keep_built_images(&mut stack, &list_services(client, draft.stack()).await?)?;
+
+        if let Some(base) = base {
+            match self.converter.convert(&as_deployed(base, revealed.inputs, stored)).await {
+                Ok(base) => running::apply_edits(&base.spec, &mut stack.spec, &services),
+                // A revision of version 0.1 can lack a variable that this form supplies.
+                Err(error) if !error.is_transient() => stack.warnings.push(
+                    "the inputs of the latest revision are unknown, so all services get the values \
+                     of the Compose files: check the changes below"
+                        .to_owned(),
+                ),
+                Err(error) => return Err(error.into()),
+            }
+        } else if !draft.prune {
+            stack.warnings.extend(undefined_services_warning(&stack, &services));
         }
+        keep_built_images(&mut stack, &services)?;
 
         let request = ApplyStackRequest {
             spec: Some(stack.spec),
@@ -150,10 +168,16 @@ impl Deployer {
         Ok((prepared.request, warnings))
     }
 
-    /// Returns the Compose files that `draft` deploys.
-    async fn files(&self, client: &Client, draft: &Draft) -> Result<ConvertRequest, DraftError> {
+    /// Returns the Compose files that `draft` deploys. For a form, also returns the files with the
+    /// values that the form has shown.
+    async fn files(
+        &self,
+        client: &Client,
+        draft: &Draft,
+        services: &[Service],
+    ) -> Result<(ConvertRequest, Option<ConvertRequest>), DraftError> {
         if let DraftFiles::Submitted(files) = &draft.files {
-            return Ok(files.clone());
+            return Ok((files.clone(), None));
         }
 
         // A form submits all of its values, so it would undo the changes of a newer revision.
@@ -164,19 +188,56 @@ impl Deployer {
         }
 
         let mut files = stored_files(draft.stack(), &stack);
+        let mut base = files.clone();
         if let DraftFiles::Edited { service, settings } = &draft.files {
             let request = SettingsRequest {
                 stack: draft.stack().to_owned(),
                 service: service.clone(),
                 contents: files.contents.clone(),
-                wanted: Some(settings.clone()),
+                wanted: None,
             };
+            let shown = running::shown_settings(&self.converter, request.clone(), services).await?;
+            base.contents.insert(shown.file, shown.text);
+
+            let request = SettingsRequest { wanted: Some(settings.clone()), ..request };
             let edited = self.converter.settings(request).await?;
             files.contents.insert(edited.file, edited.text);
             files.options.already_deployed = false;
         }
-        Ok(files)
+        Ok((files, Some(base)))
     }
+}
+
+/// Gives `files` the `recorded` inputs of their revision, or the `stored` variables if it has none.
+fn as_deployed(
+    mut files: ConvertRequest,
+    recorded: Option<StackInputs>,
+    stored: StackVariables,
+) -> ConvertRequest {
+    match recorded {
+        Some(recorded) => {
+            files.options.variables.clone_from(&recorded.variables);
+            files.options.fallback = recorded.into();
+        }
+        None => files.options.variables = stored.values,
+    }
+    files
+}
+
+/// Names the running `services` that the files of `stack` do not define.
+fn undefined_services_warning(stack: &ConvertedStack, services: &[Service]) -> Option<String> {
+    let defined = || stack.spec.services.iter().filter_map(|service| service.spec.as_ref());
+    let mut names: Vec<&str> =
+        services.iter().filter(|service| !service.is_one_off()).map(Service::spec_name).collect();
+    names.retain(|name| defined().all(|spec| spec.name() != *name));
+
+    (!names.is_empty()).then(|| {
+        format!(
+            "the files do not define {}: to remove such a service, select \"Remove services that \
+             are not defined\"",
+            names.join(", ")
+        )
+    })
 }
 
 /// Names the variables that the deployment stores or removes.
@@ -206,10 +267,11 @@ fn overwrite_warning(draft: &Draft, stack: &GetStackResponse) -> Html {
                 "Revision " (latest) " was deployed after you opened the editor. This deployment \
                  replaces its changes."
             }
-        } @else if stack.modified {
+        } @else if stack.modified && matches!(draft.files, DraftFiles::Submitted(_)) {
             p.notice.warning {
                 "The stack was modified after revision " (latest) ", for example by scaling. \
-                 This deployment replaces those modifications."
+                 This deployment replaces those modifications, except for a number of replicas that \
+                 the files do not state."
             }
         }
     }
@@ -226,9 +288,7 @@ pub(super) fn keep_built_images(
     existing: &[Service],
 ) -> Result<(), DraftError> {
     for build in &stack.builds {
-        let spec =
-            stack.spec.services.get_mut(build.index).and_then(|service| service.spec.as_mut());
-        let image = spec.and_then(|spec| keep_deployed_image(spec, existing));
+        let image = build.keep_deployed_image(&mut stack.spec, existing);
         let image = image.ok_or_else(|| DraftError::Build(build.location.clone()))?;
         stack.warnings.push(format!(
             "{}: the service keeps its image {image}; to use another image, remove build",

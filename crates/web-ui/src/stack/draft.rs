@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use swarm_api::{ComposeFile, VariableChanges};
 use swarm_rpc::GetStackResponse;
-use swarm_stack_source::{ConvertRequest, LoadOptions, Settings};
+use swarm_stack_source::{ConvertRequest, Fallback, LoadOptions, Settings};
 
 use super::form::{Fields, FormError, MAX_FILES, variable_changes};
 use super::settings;
@@ -97,6 +97,7 @@ fn parse_files(stack: &str, fields: Fields<'_>) -> Result<ConvertRequest, FormEr
         files: top_level,
         profiles: profiles.map(str::to_owned).collect(),
         variables: BTreeMap::new(),
+        fallback: Fallback::default(),
         already_deployed: false,
     };
     Ok(ConvertRequest { options, contents })
@@ -111,6 +112,7 @@ pub fn stored_files(name: &str, stack: &GetStackResponse) -> ConvertRequest {
         files: top_level.map(|file| file.name.clone()).collect(),
         profiles: stack.profiles.clone(),
         variables: BTreeMap::new(),
+        fallback: Fallback::default(),
         already_deployed: true,
     };
     let contents = files.into_iter().map(|file| (file.name, file.text)).collect();

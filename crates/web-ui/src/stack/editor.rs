@@ -5,8 +5,8 @@ use swarm_api::ComposeFile;
 use swarm_rpc::GetStackResponse;
 
 use super::draft::{DEFAULT_NAME, editable_files};
-use super::latest_revision;
 use super::source::missing_reason;
+use super::{latest_revision, variables};
 use crate::permissions::Permissions;
 
 const PLACEHOLDER: &str = "services:\n  web:\n    image: nginx\n    ports: [\"80:80\"]";
@@ -107,9 +107,8 @@ fn options(current: &GetStackResponse) -> Html {
             textarea name="variables" rows="4" spellcheck="false" placeholder="NAME=VALUE" {}
             small {
                 "One per line, as in a .env file. The stack stores the values for later edits."
-                @if !current.variables.is_empty() {
-                    " Already stored: " (current.variables.join(", "))
-                }
+                @let names = variables::names(current);
+                @if !names.is_empty() { " Already stored: " (names.join(", ")) }
             }
         }
         label {
@@ -119,7 +118,7 @@ fn options(current: &GetStackResponse) -> Html {
             small { "Separated by commas." }
         }
         label.option {
-            input type="checkbox" name="prune" checked; "Remove services that are not defined"
+            input type="checkbox" name="prune"; "Remove services that are not defined"
         }
         label.option {
             input type="checkbox" name="update_images"; "Update images whose tags have moved"
@@ -129,7 +128,7 @@ fn options(current: &GetStackResponse) -> Html {
              names, for example in " code { "include" } " or " code { "env_file" } "."
         }
         p.hint {
-            "A secret or config whose file is not in the editor keeps its current data, and a \
+            "An env file, secret or config that is not in the editor keeps its current data, and a \
              service with " code { "build" } " keeps its current image."
         }
     }

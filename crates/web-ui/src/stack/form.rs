@@ -79,7 +79,7 @@ fn parse_variables(text: &str) -> Result<BTreeMap<String, String>, FormError> {
     let entries = dotenv::parse(text, &BTreeMap::new(), &BTreeMap::new());
     let mut variables = BTreeMap::new();
 
-    for Entry { line, name, value, remarks } in entries.map_err(FormError::VariableSyntax)? {
+    for Entry { line, name, value, remarks, .. } in entries.map_err(FormError::VariableSyntax)? {
         // A reference cannot see the stored variables, so its value would be wrong.
         let is_unclear =
             |remark: &Remark| matches!(remark, Remark::AmbiguousComment | Remark::UnsetVariable(_));

@@ -114,7 +114,6 @@ pub async fn rollback(client: &Client, name: &str, number: u64) -> Result<Html, 
 
     let current = get(client, name, 0).await?;
     let target = get(client, name, number).await?;
-    let has_variables = !current.variables.is_empty();
     let is_followed = current.follow.is_some();
     let diff = compare_sources((current, 0), (target, number)).await;
 
@@ -124,13 +123,6 @@ pub async fn rollback(client: &Client, name: &str, number: u64) -> Result<Html, 
         p.hint {
             "Services that were added later are removed. The contents of volumes are not restored."
             @if is_followed { " Following the repository is suspended until you resume it." }
-        }
-        @if has_variables {
-            p.notice.warning {
-                "A rollback does not restore the stack's variables. If a new value has caused the \
-                 problem, also correct the value in the Variables tab. Otherwise the next change \
-                 deploys that value again."
-            }
         }
         (plan::render(&response, &diff))
         div.actions.decision {

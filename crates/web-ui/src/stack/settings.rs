@@ -2,6 +2,7 @@
 //! Compose file, so a service without such a file gets a pointer to where it is defined instead.
 
 use maud::{Html, html};
+use swarm_client::stack::list_services;
 use swarm_client::{CallError, Client, call};
 use swarm_rpc::{GetServiceRequest, GetStackResponse};
 use swarm_stack_source::{
@@ -12,7 +13,7 @@ use super::draft::stored_files;
 use super::editor::previewed_form;
 use super::form::{Fields, FormError};
 use super::source::missing_reason;
-use super::{Section, get};
+use super::{Section, get, running};
 use crate::cluster::stack_name;
 use crate::permissions::Permissions;
 
@@ -22,7 +23,7 @@ const INPUTS: [(&str, &str, &str); 5] = [
     (
         "replicas",
         "Replicas",
-        "The number of tasks. If empty, one. Leave empty for a global service.",
+        "The number of tasks. If empty, it stays as it is. Leave empty for a global service.",
     ),
     ("domain", "Domain", "For example shop.example.com, or shop.example.com:8080 for port 8080."),
     ("cpus", "CPU limit", "Cores per task, for example 0.5. If empty, unlimited."),
@@ -72,7 +73,8 @@ pub async fn panel(
         contents: stored_files(stack, &current).contents,
         wanted: None,
     };
-    Ok(match converter.settings(request).await {
+    let services = list_services(client, stack).await?;
+    Ok(match running::shown_settings(converter, request, &services).await {
         Ok(file) => form(stack, name, &current, &file),
         Err(error) => editor_pointer(stack, &error.message),
     })

@@ -11,8 +11,8 @@ use crate::permissions::Permissions;
 pub fn render(name: &str, stack: &GetStackResponse, permissions: &Permissions) -> Html {
     if !permissions.may_change(name) {
         return html! {
-            @if stack.variables.is_empty() { p.muted { "The stack stores no variables." } }
-            @for variable in &stack.variables { p { code { (variable) } } }
+            @if names(stack).is_empty() { p.muted { "The stack stores no variables." } }
+            @for variable in names(stack) { p { code { (variable) } } }
         };
     }
     if stack.follow.is_none() && !stack.sources.is_empty() {
@@ -35,12 +35,20 @@ pub fn render(name: &str, stack: &GetStackResponse, permissions: &Permissions) -
     }
 }
 
+/// Returns the names of the stored variables and of those of the latest revision, sorted.
+pub fn names(stack: &GetStackResponse) -> Vec<&str> {
+    let all = stack.variables.iter().chain(&stack.recorded_variables);
+    let mut names: Vec<&str> = all.map(String::as_str).collect();
+    names.sort_unstable();
+    names
+}
+
 fn fields(name: &str, stack: &GetStackResponse) -> Html {
     html! {
         input type="hidden" name="form" value="variables";
         input type="hidden" name="stack" value=(name);
         div.fields.panel {
-            @for variable in &stack.variables {
+            @for variable in names(stack) {
                 div.variable {
                     code { (variable) }
                     input type="hidden" name="variable" value=(variable);
