@@ -108,7 +108,7 @@ fn check_updates(fixture: &Fixture) {
     assert!(update("'a\\0b'").failure().contains("without NUL bytes"));
     assert!(update("$M-two").ok().contains("Updating service shop_app"));
     fixture.assert_token("two");
-    fixture.shell("swarmctl stack rollback -q shop").ok();
+    fixture.shell("swarmctl stack rollback -q --restore-secrets shop").ok();
     fixture.assert_token("one");
     let docker = DockerCli::for_node(&fixture.cluster, "m1");
     docker.shell("docker service update -d --label-add a=b shop_app").ok();

@@ -1,5 +1,6 @@
 //! Web UI tests, using raw HTTP requests and, if one is installed, a real browser.
 
+mod deployments;
 mod pages;
 mod sign_in;
 mod stacks;

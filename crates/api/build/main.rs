@@ -52,6 +52,8 @@ fn main() -> Result<(), Box<dyn Error>> {
                 "ChallengeAssignment",
                 "MigratedService",
                 "StackVariables",
+                "StackInputs",
+                "ReplacedData",
                 "VariableChanges",
             ]
             .map(|m| format!(".swarm.v1.{m}")),

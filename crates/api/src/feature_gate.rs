@@ -9,8 +9,12 @@ use crate::version::MinorVersion;
 
 /// The gates of this release. A test compares the schema with that of the last release, and fails
 /// for each new stored field that has neither a gate nor an exemption.
-pub const GATES: &[Gate] =
-    &[crate::replica_data::GATE, crate::schedule::GATE, crate::sign_in::GATE];
+pub const GATES: &[Gate] = &[
+    crate::replica_data::GATE,
+    crate::schedule::GATE,
+    crate::sign_in::GATE,
+    crate::stack_inputs::GATE,
+];
 
 /// A feature that older versions do not support.
 pub struct Gate {

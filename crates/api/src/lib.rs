@@ -23,6 +23,7 @@ pub mod schema;
 pub mod sign_in;
 pub mod slot;
 pub mod stack;
+pub mod stack_inputs;
 pub mod version;
 
 // Services and containers.

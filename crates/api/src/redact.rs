@@ -7,8 +7,9 @@ use crate::generated::{
     AcmeOrder, AgeKey, BackupCredentials, CertificateAssignment, CertificateKeys,
     ChallengeAssignment, ClusterKeys, ConfigAssignment, ConfigSpec, HttpBasicAuth,
     IdentityProvider, IssuedCertificate, JoinTokens, LogExport, MigratedService, RegistryAuth,
-    RegistryState, RootCa, RootRotation, SecondFactor, SecretAssignment, SecretSpec, SignInKeys,
-    StackVariables, TunnelSecret, UserCredential, VariableChanges, WebhookEndpoint,
+    RegistryState, ReplacedData, RootCa, RootRotation, SecondFactor, SecretAssignment, SecretSpec,
+    SignInKeys, StackInputs, StackVariables, TunnelSecret, UserCredential, VariableChanges,
+    WebhookEndpoint,
 };
 
 /// Replaces a value that may contain credentials in a response.
@@ -144,6 +145,8 @@ impl_opaque_debug!(
     CertificateKeys,
     IssuedCertificate,
     MigratedService,
+    ReplacedData,
+    StackInputs,
     StackVariables,
     VariableChanges
 );

@@ -8,16 +8,17 @@ mod pin;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use swarm_rpc::{ApplyStackRequest, ErrorReason, StackResult};
+use swarm_api::stack_inputs;
+use swarm_rpc::{ApplyStackRequest, ErrorReason, GetClusterRequest, StackResult};
 
 pub use error::DeployError;
-pub use images::{BuildAuthor, ServiceBuild, StackBuilds, keep_deployed_image};
+pub use images::{BuildAuthor, ServiceBuild, StackBuilds, find_image_users};
 pub use pin::ResolveImage;
 
-use crate::Client;
 use crate::error::CallError;
 use crate::frontend::{Frontend, Unattended};
 use crate::stack::{StackChange, list_services};
+use crate::{Client, call};
 
 /// Settings of a deployment.
 pub struct Pipeline<'a> {
@@ -59,6 +60,12 @@ impl<'a> Pipeline<'a> {
 
     /// Builds and pins the images. Does not change the stack.
     pub async fn prepare(&self, mut request: ApplyStackRequest) -> Result<Prepared, DeployError> {
+        // A manager of version 0.1 rejects a request with fields that it does not know.
+        if let Some(spec) = request.spec.as_mut().filter(|spec| spec.inputs.is_some()) {
+            let cluster = call!(self.client, get_cluster, GetClusterRequest {})?.cluster;
+            spec.inputs.take_if(|_| !cluster.as_ref().is_some_and(stack_inputs::is_supported));
+        }
+
         let builds = self.builds.as_ref().filter(|builds| !builds.services.is_empty());
         let mut warnings = Vec::new();
         if let Some(builds) = builds {

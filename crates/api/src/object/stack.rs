@@ -14,6 +14,11 @@ impl Stack {
     pub fn variable_values(&self) -> BTreeMap<String, String> {
         self.variables.clone().unwrap_or_default().values
     }
+
+    /// Returns the names of the variables of the latest revision that a user has removed since.
+    pub fn unset_variables(&self) -> &[String] {
+        self.variables.as_ref().map_or(&[], |variables| &variables.unset)
+    }
 }
 
 impl VariableChanges {

@@ -37,7 +37,8 @@ pub trait FileAccess: Debug + Send + Sync {
 
     /// Returns whether this is only a part of a project that may have been deployed with other
     /// files and variables. Missing secret and config data is then left empty and builds are not
-    /// located, so that the caller can keep the deployed versions. An unset variable is an error.
+    /// located, so that the caller can keep the deployed versions. An unset variable is an error,
+    /// unless it was also unset in [`LoadOptions::fallback`](crate::LoadOptions::fallback).
     fn is_partial(&self) -> bool {
         false
     }

@@ -95,6 +95,7 @@ pub fn convert(
         warning_causes: Vec::new(),
         sources: Vec::new(),
         profiles: Vec::new(),
+        inputs: swarm_api::StackInputs::default(),
     };
     check_unique_names(&stack, converter.report);
     stack

@@ -113,6 +113,8 @@ pub(crate) struct Report {
     causes: HashMap<(String, String), Occurrences>,
     /// Names of unset variables, keyed by the position of the value that references them.
     pub unset_variables: HashMap<Position, Vec<String>>,
+    /// Names of the variables that placeholders and env files refer to.
+    pub references: BTreeSet<String>,
     /// See [`crate::LoadOptions::already_deployed`].
     allows_ambiguity: bool,
     /// Number of ports that ranges have expanded to.
@@ -240,12 +242,13 @@ impl Report {
         Ok((value, self.warnings))
     }
 
-    /// Returns an error for each reference to an unset variable, instead of the errors that its
-    /// empty value has caused.
-    pub fn into_unset_variable_errors(self) -> ComposeErrors {
+    /// Fails with an error for each reference to an unset variable that is not in `allowed`.
+    pub fn require_variables(&self, allowed: &[String]) -> Result<(), ComposeErrors> {
+        let allowed: HashSet<&String> = allowed.iter().collect();
         let mut errors = Vec::new();
         for (position, names) in &self.unset_variables {
-            errors.extend(names.iter().map(|name| Diagnostic {
+            let missing = names.iter().filter(|name| !allowed.contains(name));
+            errors.extend(missing.map(|name| Diagnostic {
                 position: Some(position.clone()),
                 path: String::new(),
                 message: format!(
@@ -255,7 +258,11 @@ impl Report {
             }));
         }
 
-        Self { errors, ..Self::default() }.into_errors()
+        if errors.is_empty() {
+            Ok(())
+        } else {
+            Err(Self { errors, ..Self::default() }.into_errors())
+        }
     }
 
     /// Returns the recorded errors, of which there must be at least one.

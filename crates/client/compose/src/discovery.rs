@@ -37,7 +37,8 @@ pub fn discover(options: &LoadOptions, report: &mut Report) -> Result<Inputs, Di
     let env_files = explicit_env_files(options);
     for file in &env_files {
         let text = files::read_text(&*options.access, file).map_err(|e| read_error(file, &e))?;
-        files::apply_dotenv(file, &text, &options.variables, &mut env, report)?;
+        let fallback = &options.fallback.variables;
+        files::apply_dotenv(file, &text, &options.variables, fallback, &mut env, report)?;
     }
 
     let disabled = options.variables.get("COMPOSE_DISABLE_ENV_FILE");
@@ -95,8 +96,9 @@ fn apply_default_dotenv(
     report: &mut Report,
 ) -> Result<(), Diagnostic> {
     let file = dir.join(".env");
+    let fallback = &options.fallback.variables;
     match files::read_text(&*options.access, &file) {
-        Ok(text) => files::apply_dotenv(&file, &text, &env.clone(), env, report),
+        Ok(text) => files::apply_dotenv(&file, &text, &env.clone(), fallback, env, report),
         Err(error) if files::is_absent(&error) => Ok(()),
         Err(error) => Err(read_error(&file, &error)),
     }

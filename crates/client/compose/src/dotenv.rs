@@ -95,6 +95,8 @@ pub struct Entry {
     pub value: Option<String>,
     /// Differences from the value that Compose reads.
     pub remarks: Vec<Remark>,
+    /// The variables on which the value depends.
+    pub references: Vec<String>,
 }
 
 /// Parses a file. A reference is resolved from `fixed`, then from the latest earlier line, and then
@@ -149,7 +151,7 @@ impl<'a> Parser<'a> {
         let name = self.read_name()?.to_owned();
         let mut remarks = Vec::new();
         if !self.input.starts_with(['=', ':']) {
-            return Ok(Entry { line, name, value: None, remarks });
+            return Ok(Entry { line, name, value: None, remarks, references: Vec::new() });
         }
 
         self.consume(1);
@@ -164,7 +166,8 @@ impl<'a> Parser<'a> {
                 expander.expand(check_text(template)?, &mut remarks)?
             }
         };
-        Ok(Entry { line, name, value: Some(value), remarks })
+        let references = std::mem::take(&mut expander.references);
+        Ok(Entry { line, name, value: Some(value), remarks, references })
     }
 
     /// Reads up to the separator or the end of the line.

@@ -26,7 +26,8 @@ pub fn parse(text: &str) -> Result<Vec<Entry>, Error> {
         };
         swarm_text::check(content).map_err(|_| Error { line, kind: ErrorKind::NotText })?;
         check_name(name).map_err(|kind| Error { line, kind })?;
-        entries.push(Entry { line, name: name.to_owned(), value, remarks: Vec::new() });
+        let name = name.to_owned();
+        entries.push(Entry { line, name, value, remarks: Vec::new(), references: Vec::new() });
     }
     Ok(entries)
 }

@@ -9,6 +9,7 @@ use swarm_platform::path::{HOME_ENV, to_posix};
 
 use crate::access::FileAccess;
 use crate::diagnostic::{Diagnostic, Position, Report};
+use crate::inputs::Recorder;
 use crate::{dotenv, path};
 
 /// Maximum size of a Compose or env file, in bytes; about 100 times the size of the largest real
@@ -40,21 +41,40 @@ pub struct LoadContext {
     /// The project directory. It is absolute on the host, and otherwise relative to the root of
     /// `access`.
     pub base_dir: PathBuf,
-    /// Variables from `.env`, overridden by those of the caller.
+    /// The variables of the caller, then those of `.env`, and then those of the fallback.
     pub env: Variables,
     /// Variables of included projects that provide the data of a secret or config, by the position
     /// of the variable's name.
     pub included_variables: HashMap<Position, String>,
+    pub recorder: Recorder,
 }
 
 impl LoadContext {
     /// Creates a context without variables. `dir` is relative to the working directory of `access`.
     pub fn new(access: Arc<dyn FileAccess>, dir: &Path) -> Result<Self, Diagnostic> {
         let base_dir = from_working_dir(&*access, dir)?;
-        Ok(Self { access, base_dir, env: Variables::new(), included_variables: HashMap::new() })
+        Ok(Self {
+            access,
+            base_dir,
+            env: Variables::new(),
+            included_variables: HashMap::new(),
+            recorder: Recorder::default(),
+        })
     }
 
-    /// Reads a text file referenced by a Compose file.
+    /// Reads and records a text file that a Compose file names, and that is not a Compose file.
+    pub fn read_input(&self, name: &str) -> io::Result<String> {
+        let key = to_posix(&path::clean(Path::new(name))).into_owned();
+        self.recorder.add_file(key, self.read_text(&self.resolve_path(name)))
+    }
+
+    /// Returns the value of the variable `name`, and records the reference.
+    pub fn lookup(&self, name: &str) -> Option<&String> {
+        self.recorder.add_reference(name);
+        self.env.get(name)
+    }
+
+    /// Reads a text file without recording it.
     pub fn read_text(&self, path: &Path) -> io::Result<String> {
         read_text(&*self.access, path)
     }
@@ -66,7 +86,7 @@ impl LoadContext {
 
     /// Returns the value of the variable `name`, which is referenced at `position`.
     pub fn variable(&self, name: &str, position: &Position) -> Option<&String> {
-        self.env.get(name).or_else(|| self.included_variables.get(position))
+        self.lookup(name).or_else(|| self.included_variables.get(position))
     }
 
     /// Resolves a path against the project directory. On the host, `~` is the user's home
@@ -83,16 +103,20 @@ impl LoadContext {
 
     /// Resolves the source of a bind mount, which is a path on the node that runs the task.
     pub fn resolve_bind_source(&self, source: &str) -> Result<String, BindSourceError> {
-        // A local path of Windows cannot exist on a node.
-        if !source.starts_with('/') && (!self.access.is_host() || cfg!(windows)) {
-            return Err(BindSourceError::Relative(source.to_owned()));
+        let path = self.resolve_path(source);
+        if path.to_str().is_none() {
+            return Err(BindSourceError::NotUtf8 { given: source.to_owned(), path });
         }
 
-        let path = self.resolve_path(source);
-        match path.to_str() {
-            Some(_) => Ok(to_posix(&path).into_owned()),
-            None => Err(BindSourceError::NotUtf8 { given: source.to_owned(), path }),
+        let absolute = to_posix(&path).into_owned();
+        if source.starts_with('/') {
+            return Ok(absolute);
         }
+
+        // A local path of Windows cannot exist on a node.
+        let local = (self.access.is_host() && !cfg!(windows)).then_some(absolute);
+        let recorded = self.recorder.add_bind_source(source, local);
+        recorded.ok_or_else(|| BindSourceError::Relative(source.to_owned()))
     }
 }
 
@@ -121,10 +145,12 @@ pub fn is_absent(error: &io::Error) -> bool {
 }
 
 /// Adds the variables of the `.env` file `name` to `env`, except those that `inherited` defines.
+/// Its lines can also refer to `fallback`.
 pub fn apply_dotenv(
     name: &Path,
     text: &str,
     inherited: &Variables,
+    fallback: &Variables,
     env: &mut Variables,
     report: &mut Report,
 ) -> Result<(), Diagnostic> {
@@ -134,13 +160,16 @@ pub fn apply_dotenv(
         path: String::new(),
         message,
     };
-    let entries = dotenv::parse(text, inherited, env)
+    let mut earlier = fallback.clone();
+    earlier.extend(env.clone());
+    let entries = dotenv::parse(text, inherited, &earlier)
         .map_err(|error| diagnostic_at(error.line, error.kind.to_string()))?;
 
     for entry in entries {
         for remark in &entry.remarks {
             report.add_remark(remark, diagnostic_at(entry.line, remark.to_string()));
         }
+        report.references.extend(entry.references);
         if let Some(value) = entry.value
             && !inherited.contains_key(&entry.name)
         {

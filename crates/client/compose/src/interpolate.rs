@@ -18,6 +18,8 @@ const MAX_EXCERPT_CHARS: usize = 40;
 pub struct Interpolated {
     /// The interpolated string.
     pub text: String,
+    /// The variables on which the result depends, with or without a value.
+    pub references: Vec<String>,
     /// Unset variables without a default, which were replaced with an empty string.
     pub unset_variables: Vec<String>,
     /// The name and the operator of each unbraced placeholder whose suffix was parsed as a default,
@@ -134,7 +136,10 @@ impl<'a> Interpolator<'a> {
     fn expand_default(&mut self, text: &str, depth: usize) -> Result<String, InterpolateError> {
         // A default that is only the name of a defined variable is a reference, as in Compose, and
         // not a password.
-        if let Some(value) = text.strip_prefix('$').and_then(|name| self.env.get(name)) {
+        if let Some(name) = text.strip_prefix('$')
+            && let Some(value) = self.env.get(name)
+        {
+            self.out.references.push(name.to_owned());
             return Ok(value.clone());
         }
 
@@ -174,7 +179,10 @@ impl<'a> Interpolator<'a> {
         let replacement = match &sequence[1..] {
             "" => return sequence,
             "$" => Some("$"),
-            name => self.env.get(name).map(String::as_str),
+            name => {
+                self.out.references.push(name.to_owned());
+                self.env.get(name).map(String::as_str)
+            }
         };
 
         match (self.dialect, replacement) {
@@ -211,6 +219,7 @@ impl<'a> Interpolator<'a> {
         if name.is_empty() || depth > MAX_DEPTH {
             return Err(invalid_template(placeholder));
         }
+        self.out.references.push(name.to_owned());
 
         // As in the shell, a colon before the operator makes an empty variable count as unset.
         let (empty_is_unset, operator) = match rest.strip_prefix(':') {

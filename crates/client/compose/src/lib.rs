@@ -19,6 +19,7 @@ mod convert;
 mod diagnostic;
 mod discovery;
 mod files;
+mod inputs;
 mod loader;
 mod merge;
 mod node;
@@ -48,6 +49,7 @@ pub use convert::{effective_capabilities, scoped_name};
 pub use diagnostic::{ComposeErrors, Diagnostic, Position};
 pub use interpolate::{InterpolateError, Interpolated, interpolate};
 pub use options::LoadOptions;
+pub use project::stack_name;
 pub use schema::{Key, Status, keys, support_matrix};
 pub use stack::{
     IMAGE_LABEL, NAMESPACE_LABEL, Source, Stack, StackBuild, StackConfig, StackNetwork,
@@ -64,8 +66,8 @@ pub fn load(options: &LoadOptions) -> Result<Stack, ComposeErrors> {
     let mut report = Report::new(options.already_deployed);
     let Project { root, context, name, sources, profiles } =
         Project::read(options, true, &mut report)?;
-    if options.access.is_partial() && !report.unset_variables.is_empty() {
-        return Err(report.into_unset_variable_errors());
+    if options.access.is_partial() {
+        report.require_variables(&options.fallback.unset_variables)?;
     }
 
     let disabled = &profiles.disabled_services;
@@ -77,9 +79,13 @@ pub fn load(options: &LoadOptions) -> Result<Stack, ComposeErrors> {
         }));
     }
 
+    let mut references = std::mem::take(&mut report.references);
+    references.remove(project::NAME_VARIABLE);
+    let inputs = context.recorder.finish(&context.env, references);
+
     let warning_causes = report.warning_causes();
     let (stack, warnings) = report.finish(converted)?;
-    Ok(Stack { warnings, warning_causes, sources, profiles: profiles.enabled, ..stack })
+    Ok(Stack { warnings, warning_causes, sources, profiles: profiles.enabled, inputs, ..stack })
 }
 
 /// Output of `stack config`.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use swarm_api::ComposeFile;
+use swarm_api::{ComposeFile, StackInputs};
 
 use crate::access::{FileAccess, MemoryFiles};
 use crate::stack::Source;
@@ -29,6 +29,9 @@ pub struct LoadOptions {
     /// Files that define variables; later files take precedence. The default is `.env` in the
     /// project directory.
     pub env_files: Vec<PathBuf>,
+    /// The variables, files and bind sources to use where the other options have none, such as those
+    /// of the stack's latest revision.
+    pub fallback: StackInputs,
     /// Base of relative paths, and the directory that is searched for default files. The default is
     /// that of the first file.
     pub project_directory: Option<PathBuf>,
@@ -47,6 +50,7 @@ impl LoadOptions {
             profiles: Vec::new(),
             variables: BTreeMap::new(),
             env_files: Vec::new(),
+            fallback: StackInputs::default(),
             project_directory: None,
             already_deployed: false,
         }

@@ -6,6 +6,7 @@ use swarm_api::ComposeFile;
 
 use crate::diagnostic::{ComposeErrors, Diagnostic, Report};
 use crate::files::LoadContext;
+use crate::inputs::Recorder;
 use crate::interpolate::interpolate;
 use crate::loader::{self, ParsedFile};
 use crate::node::Node;
@@ -13,7 +14,8 @@ use crate::options::LoadOptions;
 use crate::view::{View, error_at};
 use crate::{check, discovery, profiles, resolve_paths};
 
-const NAME_VARIABLE: &str = "COMPOSE_PROJECT_NAME";
+/// The variable that holds the stack name.
+pub const NAME_VARIABLE: &str = "COMPOSE_PROJECT_NAME";
 
 /// A document in long syntax, without `include`, `extends` and disabled services.
 pub struct Project {
@@ -33,12 +35,9 @@ impl Project {
         interpolate: bool,
         report: &mut Report,
     ) -> Result<Self, ComposeErrors> {
-        let explicit_name = options.name.as_deref().map(validate_name).transpose();
-        let explicit_name = explicit_name.map_err(|error| Diagnostic::global(error.to_string()))?;
-
+        let explicit_name = explicit_name(options)?;
         let inputs = discovery::discover(options, report)?;
-        let mut context = LoadContext::new(options.access.clone(), &inputs.project_dir)?;
-        context.env = inputs.env;
+        let mut context = new_context(options, &inputs)?;
         let (files, mut state) = loader::read_top_level(&inputs.files, &context)?;
 
         // The name is needed before merging, because the files can refer to it as a variable.
@@ -70,6 +69,37 @@ impl Project {
         resolve_paths::resolve_bind_devices(&mut root, &context, interpolate, report);
         Ok(Self { root, context, name, sources: state.sources, profiles })
     }
+}
+
+/// Returns the name of the stack, without merging its files.
+pub fn stack_name(options: &LoadOptions) -> Result<String, ComposeErrors> {
+    if let Some(name) = explicit_name(options)? {
+        return Ok(name);
+    }
+
+    let inputs = discovery::discover(options, &mut Report::default())?;
+    let context = new_context(options, &inputs)?;
+    let (files, _) = loader::read_top_level(&inputs.files, &context)?;
+    Ok(declared_name(&files, &context)?.map_or_else(|| directory_name(&context), Ok)?)
+}
+
+fn explicit_name(options: &LoadOptions) -> Result<Option<String>, Diagnostic> {
+    let name = options.name.as_deref().map(validate_name).transpose();
+    name.map_err(|error| Diagnostic::global(error.to_string()))
+}
+
+fn new_context(
+    options: &LoadOptions,
+    inputs: &discovery::Inputs,
+) -> Result<LoadContext, Diagnostic> {
+    let mut context = LoadContext::new(options.access.clone(), &inputs.project_dir)?;
+    context.env.clone_from(&options.fallback.variables);
+    context.env.extend(inputs.env.clone());
+
+    let from_dotenv = inputs.env.keys().filter(|name| !options.variables.contains_key(*name));
+    context.recorder =
+        Recorder::new(&*options.access, options.fallback.clone(), from_dotenv.cloned().collect());
+    Ok(context)
 }
 
 /// Returns the name from `COMPOSE_PROJECT_NAME`, or else the last top-level `name`.

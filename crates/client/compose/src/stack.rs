@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use swarm_api::{
     ComposeFile, ConfigDeclaration, ConfigSpec, NetworkDeclaration, NetworkSpec, SecretDeclaration,
-    SecretSpec, ServiceDeclaration, ServiceSpec, StackSpec,
+    SecretSpec, ServiceDeclaration, ServiceSpec, StackInputs, StackSpec,
 };
 
 use crate::diagnostic::{Diagnostic, Position};
@@ -51,6 +51,8 @@ pub struct Stack {
     pub sources: Vec<ComposeFile>,
     /// The enabled profiles, sorted.
     pub profiles: Vec<String>,
+    /// The variables and the other files that were read.
+    pub inputs: StackInputs,
 }
 
 impl Stack {
@@ -86,6 +88,7 @@ impl Stack {
             configs: declarations!(configs, ConfigDeclaration, sha256).collect(),
             sources: self.sources.clone(),
             profiles: self.profiles.clone(),
+            inputs: Some(self.inputs.clone()),
         }
     }
 

@@ -75,6 +75,7 @@ impl TreeInterpolator<'_> {
                 match self.interpolate_within(&scalar.text, remaining) {
                     Ok(result) => {
                         report_mistakes(&result, &node.position, path, self.report);
+                        self.report.references.extend(result.references);
                         scalar.text = result.text;
                     }
                     Err(error) => {

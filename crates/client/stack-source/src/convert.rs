@@ -56,6 +56,7 @@ fn load(
         files: options.files.iter().map(|file| Source::File(file.into())).collect(),
         profiles: options.profiles.clone(),
         variables: options.variables.clone(),
+        fallback: options.fallback.clone().into(),
         project_directory,
         already_deployed: options.already_deployed,
         ..swarm_compose::LoadOptions::new(access)

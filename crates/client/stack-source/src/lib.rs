@@ -41,7 +41,9 @@ pub use checkout::Checkout;
 pub use converter::Converter;
 #[cfg(target_os = "linux")]
 pub use launcher::StackHelper;
-pub use stack::{ConvertRequest, ConvertedStack, LoadOptions, ServiceSettings, SettingsRequest};
+pub use stack::{
+    ConvertRequest, ConvertedStack, Fallback, LoadOptions, ServiceSettings, SettingsRequest,
+};
 pub use swarm_compose::dotenv;
 pub use swarm_compose::settings::{ENVIRONMENT_PREFIX, Settings};
 #[cfg(target_os = "linux")]

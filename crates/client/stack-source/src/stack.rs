@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use swarm_api::StackSpec;
+use swarm_api::{StackInputs, StackSpec};
 use swarm_client::build::{BuildOptions, BuildSecrets};
-use swarm_client::deploy::ServiceBuild;
+use swarm_client::deploy::{ServiceBuild, find_image_users};
 use swarm_compose::settings::Settings;
 use swarm_compose::{Stack, StackBuild};
 
@@ -17,11 +17,35 @@ pub struct LoadOptions {
     /// Relative paths of the Compose files. If empty, the default files in the root directory.
     pub files: Vec<String>,
     pub profiles: Vec<String>,
-    /// The only variables for interpolation, apart from those in the source's `.env` file.
+    /// The variables that outrank the source's `.env` file.
     pub variables: BTreeMap<String, String>,
+    #[serde(default)]
+    pub fallback: Fallback,
     /// See `swarm_compose::LoadOptions::already_deployed`.
     #[serde(default)]
     pub already_deployed: bool,
+}
+
+/// The part of a revision's inputs that is the `swarm_compose::LoadOptions::fallback` of a load.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Fallback {
+    variables: BTreeMap<String, String>,
+    unset_variables: Vec<String>,
+    files: BTreeMap<String, String>,
+    bind_sources: BTreeMap<String, String>,
+}
+
+impl From<StackInputs> for Fallback {
+    fn from(inputs: StackInputs) -> Self {
+        let StackInputs { variables, unset_variables, files, bind_sources, .. } = inputs;
+        Self { variables, unset_variables, files, bind_sources }
+    }
+}
+
+impl From<Fallback> for StackInputs {
+    fn from(Fallback { variables, unset_variables, files, bind_sources }: Fallback) -> Self {
+        Self { variables, unset_variables, files, bind_sources, ..Self::default() }
+    }
 }
 
 /// A stack whose files are in memory. Missing files and variables are treated as
@@ -76,6 +100,7 @@ impl From<&Stack> for ConvertedStack {
             let Some(build) = &service.build else { continue };
             builds.push(ServiceBuild {
                 index,
+                users: Vec::new(),
                 key: service.key.clone(),
                 location: format!("{}.build", declaration.location),
                 options: build_options(build.clone()),
@@ -84,6 +109,7 @@ impl From<&Stack> for ConvertedStack {
             });
         }
 
+        find_image_users(&spec, &mut builds);
         Self { spec, builds, warnings: stack.warnings.clone() }
     }
 }

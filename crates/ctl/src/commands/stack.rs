@@ -17,6 +17,7 @@ mod ps;
 mod rm;
 mod rollback;
 mod services;
+mod stored_variables;
 mod sync;
 mod variables;
 

@@ -252,6 +252,7 @@ impl Run<'_> {
             files: spec.paths.clone(),
             profiles: spec.profiles.clone(),
             variables: self.target.variables.clone(),
+            fallback: self.target.fallback.clone().into(),
             already_deployed: step != Step::Deploy,
         };
         let (mut stack, checkout) = source.load(repository, commit, &options).await?;

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use swarm_api::id::Id;
 use swarm_api::object::Stored;
 use swarm_api::{
-    ApiClient, FollowSpec, FollowStatus, Secret, Stack, StackFollow, StackPolicy, SyncState,
+    ApiClient, FollowSpec, FollowStatus, Secret, Stack, StackFollow, StackInputs, StackPolicy,
+    SyncState,
 };
 use swarm_control::policy;
 use swarm_raft_store::View;
@@ -22,6 +23,8 @@ pub struct Target {
     pub spec: FollowSpec,
     pub status: FollowStatus,
     pub variables: BTreeMap<String, String>,
+    /// The inputs of the latest revision that the commit may lack.
+    pub fallback: StackInputs,
     pub credentials: Option<Secret>,
     pub registry_auth: Option<Secret>,
     pub rebuild: Option<Rebuild>,
@@ -39,6 +42,7 @@ impl Target {
             spec: follow.spec.clone()?,
             status: follow.status.clone().unwrap_or_default(),
             variables: stack.variable_values(),
+            fallback: swarm_control::stack::inputs_for_sync(view, stack),
             credentials: credentials(view, &follow).cloned(),
             registry_auth: secret(view, &follow.spec.as_ref()?.registry_auth_secret).cloned(),
             rebuild: rebuild::plan(view, stack),

@@ -188,5 +188,10 @@ pub fn object(object: &Object, client: Option<&ApiClient>) -> Object {
     if let Some(typed) = Stack::from_object(object) {
         return Stack { variables: None, ..typed.clone() }.into_object();
     }
+    if let Some(typed) = swarm_api::StackManifest::from_object(object) {
+        let manifest =
+            swarm_api::StackManifest { inputs: None, replaced: Vec::new(), ..typed.clone() };
+        return manifest.into_object();
+    }
     object.clone()
 }

@@ -15,6 +15,7 @@ use crate::context::{ControlContext, stored_cluster};
 use crate::operator::{check_readable, restricted_client};
 use crate::page::Page;
 use crate::policy::spec::{impose_policy, only_scales_or_restarts};
+use crate::stack::replaced::Successors;
 use crate::status::{outcome, task_counts};
 use crate::{filter, redact};
 
@@ -33,6 +34,7 @@ mod network_policy;
 pub mod one_off;
 pub mod ports;
 pub mod problems;
+pub(crate) mod protection;
 pub mod remedy;
 mod resolve;
 mod rollback_target;
@@ -566,6 +568,8 @@ fn roll_back(
             .map_err(|reason| ApiError::Conflict(format!("service {name} {reason}")))?,
     };
 
+    let target = without_losses(tx.view(), &service, target)?;
+
     // Secrets or networks referenced by the target spec may have been removed.
     let target = prepare_spec(context, tx.view(), Some(&service), target)?;
 
@@ -598,6 +602,41 @@ fn roll_back(
         resumes_when_ready: false,
     });
     Ok(service)
+}
+
+/// Returns the `target` of a rollback with the secrets that have replaced its own, and with the
+/// protection of its volumes. Fails if the rollback would then have no effect.
+fn without_losses(
+    view: &View,
+    service: &Service,
+    target: ServiceSpec,
+) -> Result<ServiceSpec, ApiError> {
+    if protection::undoes_update(service, &target)
+        && service.previous_spec.as_ref() == Some(&target)
+    {
+        return Ok(target);
+    }
+
+    let mut kept = target.clone();
+    let mut successors = Successors::new(view, service.spec.iter());
+    successors.apply(&mut kept)?;
+    protection::keep(service, &mut kept);
+    if kept == target || service.spec.as_ref() != Some(&kept) {
+        return Ok(kept);
+    }
+
+    let reason = match successors.names.first() {
+        Some(secret) => format!(
+            "the replaced data of secret {secret}: to return to that, run 'swarmctl secret update \
+             {secret} FILE', or 'swarmctl stack rollback' with --restore-secrets"
+        ),
+        None => "the protection of a volume, which a rollback keeps: update the service instead"
+            .to_owned(),
+    };
+    Err(ApiError::Conflict(format!(
+        "service {}: that revision differs only in {reason}",
+        service.name()
+    )))
 }
 
 /// Returns the parts of a spec that require replacing tasks when changed.

@@ -79,6 +79,9 @@ impl SecretValues {
         for variables in view.all::<Stack>().filter_map(|stack| stack.variables.as_ref()) {
             self.add_all(variables.values.values());
         }
+        for inputs in view.all::<swarm_api::StackManifest>().filter_map(|m| m.inputs.as_ref()) {
+            self.add_all(inputs.variables.values());
+        }
         for spec in view.all::<Secret>().filter_map(|secret| secret.spec.as_ref()) {
             self.add_data(&spec.data);
         }
@@ -214,7 +217,10 @@ mod tests {
         let stack = Stack {
             id: "s1".into(),
             annotations: Some(Annotations { name: "shop".into(), ..Annotations::default() }),
-            variables: Some(StackVariables { values: [("A".into(), "password".into())].into() }),
+            variables: Some(StackVariables {
+                values: [("A".into(), "password".into())].into(),
+                unset: Vec::new(),
+            }),
             ..Stack::default()
         };
         let store = Store::standalone();

@@ -65,8 +65,8 @@ impl FileAccess for PartialFiles {
         if self.exists(path) {
             return self.0.read(path, max_bytes);
         }
-        let message = "only Compose files are stored with a stack: add this file in the editor as \
-                       a referenced file, or deploy with swarmctl";
+        let message = "the stack has no copy of it: add this file in the editor as a referenced \
+                       file, or deploy with swarmctl";
         Err(io::Error::new(io::ErrorKind::NotFound, message))
     }
 

@@ -83,7 +83,7 @@ impl<'a> Converter<'a> {
         for (entry, view) in self.report.map_entries(build, "args") {
             // An argument without a value is read from the environment.
             let value = if entry.node.is_null() {
-                self.context.env.get(&entry.key).cloned()
+                self.context.lookup(&entry.key).cloned()
             } else {
                 self.report.ok_or_record(view.string())
             };

@@ -153,7 +153,7 @@ impl<'a> Converter<'a> {
                 continue;
             }
 
-            let read = |path: &str| self.context.read_text(&self.context.resolve_path(path));
+            let read = |path: &str| self.context.read_input(path);
             let result = item.parse_with(|option| privileges.apply_option(option, read));
             self.report.ok_or_record(result);
         }

@@ -44,7 +44,7 @@ impl<'a> Converter<'a> {
 
             // A name without a value declares an optional setting, which may well be unset.
             let value = if entry.node.is_null() {
-                self.context.env.get(&entry.key).cloned()
+                self.context.lookup(&entry.key).cloned()
             } else {
                 self.report.ok_or_record(view.string())
             };

@@ -42,7 +42,7 @@ impl<'a> Converter<'a> {
         let mut variables = Vec::new();
         for (entry, view) in self.report.map_entries(item, "environment") {
             let value = if entry.node.is_null() {
-                self.context.env.get(&entry.key).cloned()
+                self.context.lookup(&entry.key).cloned()
             } else {
                 self.report.ok_or_record(view.string())
             };

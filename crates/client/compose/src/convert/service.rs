@@ -99,6 +99,11 @@ impl<'a> Converter<'a> {
         labels.insert(NAMESPACE_LABEL.to_owned(), self.stack.to_owned());
 
         let mode = self.service_mode(entry, view, &deploy);
+        let states_replicas = deploy.get("replicas").is_some() || view.get("scale").is_some();
+        if matches!(mode, Mode::Replicated(_)) && !states_replicas {
+            self.context.recorder.add_default_replicas(&full_name);
+        }
+
         let is_job = matches!(mode, Mode::ReplicatedJob(_) | Mode::GlobalJob(_));
         let mut spec = ServiceSpec {
             annotations: Some(Annotations { name: full_name, labels }),

@@ -54,7 +54,7 @@ impl<'a> Converter<'a> {
         let Some(view) = item.get("path") else { return Ok(None) };
         let path = self.context.resolve_path(view.str()?);
         // The caller reads the file again, and reports errors.
-        let text = self.context.read_text(&path).unwrap_or_default();
+        let text = self.context.read_input(view.str()?).unwrap_or_default();
         if !sops::is_encrypted(text.as_bytes()) {
             return Ok(None);
         }

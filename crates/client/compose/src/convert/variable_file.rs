@@ -43,7 +43,7 @@ impl<'a> Converter<'a> {
         let view = file.path;
         let path = self.context.resolve_path(view.str()?);
         let name = path.display().to_string();
-        let text = match self.context.read_text(&path) {
+        let text = match self.context.read_input(view.str()?) {
             Ok(text) => text,
             Err(error) if !file.required && error.kind() == io::ErrorKind::NotFound => {
                 return Ok(Vec::new());
@@ -55,7 +55,9 @@ impl<'a> Converter<'a> {
         let entries = entries.map_err(|error| view.error(format!("{name}: {error}")))?;
 
         let mut variables = Vec::new();
-        for Entry { line, name: variable, value, remarks } in entries {
+        for Entry { line, name: variable, value, remarks, references } in entries {
+            self.report.references.extend(references);
+            self.report.references.extend(value.is_none().then(|| variable.clone()));
             for remark in remarks {
                 let diagnostic = view.error(format!("{name}: line {line}: {remark}"));
                 self.report.add_remark(&remark, diagnostic);

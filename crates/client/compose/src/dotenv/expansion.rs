@@ -14,6 +14,8 @@ pub const MAX_TOTAL_SIZE: usize = 16 << 20;
 pub struct Expander {
     variables: BTreeMap<String, String>,
     remaining_bytes: usize,
+    /// Names of the variables that the current line refers to.
+    pub references: Vec<String>,
 }
 
 impl Expander {
@@ -21,7 +23,7 @@ impl Expander {
     pub fn new(fixed: &BTreeMap<String, String>, earlier: &BTreeMap<String, String>) -> Self {
         let mut variables = earlier.clone();
         variables.extend(fixed.clone());
-        Self { variables, remaining_bytes: MAX_TOTAL_SIZE }
+        Self { variables, remaining_bytes: MAX_TOTAL_SIZE, references: Vec::new() }
     }
 
     /// Sets a variable for the following lines.
@@ -72,6 +74,7 @@ impl Expander {
             Err(InterpolateError::TooLong) => return Err(ErrorKind::TooLong),
         };
         self.charge(result.text.len())?;
+        self.references.extend(result.references);
 
         if !result.unset_variables.is_empty() {
             remarks.extend(result.unset_variables.into_iter().map(Remark::UnsetVariable));
@@ -94,6 +97,7 @@ impl Expander {
             return Ok(placeholder.to_owned());
         }
 
+        self.references.push(name.to_owned());
         let Some(value) = self.variables.get(name).cloned() else {
             add_remark(remarks, Remark::LiteralDollar);
             return Ok(placeholder.to_owned());

@@ -104,7 +104,7 @@ impl Loader<'_> {
 
         let mut env: Option<Variables> = None;
         for (file, reference) in sources {
-            let text = match self.settings.context.read_text(&self.resolve(&file)) {
+            let text = match self.settings.context.read_input(&file.to_string_lossy()) {
                 Ok(text) => text,
                 Err(error) if is_default && files::is_absent(&error) => continue,
                 Err(error) => return Err(self.read_error(&file, reference, &error)),
@@ -112,7 +112,7 @@ impl Loader<'_> {
 
             let env = env.get_or_insert_with(|| outer.env.clone());
             let name = self.display_path(&file);
-            files::apply_dotenv(&name, &text, outer.env, env, self.report)?;
+            files::apply_dotenv(&name, &text, outer.env, &Variables::new(), env, self.report)?;
             let env_bytes: usize = env.iter().map(|(name, value)| name.len() + value.len()).sum();
             self.state.charge(1, text.len() + env_bytes, reference)?;
         }
@@ -129,6 +129,7 @@ impl Loader<'_> {
     ) -> Result<(), Diagnostic> {
         for service in project.children_mut("services") {
             for entry in resolve_paths::inherited_variables(&mut service.node) {
+                self.report.references.insert(entry.key.clone());
                 let Some(value) = env.get(&entry.key) else { continue };
                 self.state.charge(0, value.len(), item)?;
                 entry.node = Node::quoted(value, &entry.position);

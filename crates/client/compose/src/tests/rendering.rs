@@ -169,6 +169,7 @@ fn rendered_output_deploys_identically_from_any_directory() {
         stack.warning_causes.clear();
         stack.positions.clear();
         stack.sources.clear();
+        stack.inputs = swarm_api::StackInputs::default();
     }
     assert_eq!(deployed, reloaded, "{rendered}");
     let container = deployed.services[0].spec.task.clone().unwrap().container.unwrap();

@@ -3,12 +3,11 @@
 
 use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, anyhow, bail};
 use clap::{Args, ValueEnum};
 use swarm_client::build::{LocalContexts, is_operator};
 use swarm_client::deploy::{
     BuildAuthor, DeployError, Pipeline, Prepared, ResolveImage, ServiceBuild, StackBuilds,
-    keep_deployed_image,
 };
 use swarm_client::file_warnings;
 use swarm_client::stack::StackChange;
@@ -18,6 +17,7 @@ use tokio::time::timeout;
 
 use super::change::ChangeFlags;
 use super::project::ProjectFlags;
+use super::stored_variables::StoredVariables;
 use super::{report_warnings, validate_name};
 use crate::client::Client;
 use crate::commands::service::image::warn_unpinned;
@@ -33,7 +33,7 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 /// Values of `--resolve-image`.
 #[derive(ValueEnum, Clone, Copy, Debug)]
 enum ResolvePolicy {
-    /// Resolve on every deployment
+    /// Resolve on every deployment, and fail if the registry does not answer
     Always,
     /// Resolve only if the image in the Compose file has changed
     Changed,
@@ -99,13 +99,14 @@ impl DeployFlags {
             validate_name(stack)?;
         }
 
-        let options = if self.isolated {
-            self.project.isolated_load_options(self.stack.clone()).await?
+        let (loaded, stored) = if self.isolated {
+            let options = self.project.isolated_load_options(self.stack.clone()).await?;
+            (swarm_compose::load(&options)?, StoredVariables::default())
         } else {
-            self.project.load_options(self.stack.clone()).await?
+            let options = self.project.load_options(self.stack.clone()).await?;
+            StoredVariables::load_stack(client, options).await?
         };
 
-        let loaded = swarm_compose::load(&options)?;
         let ConvertedStack { mut spec, builds, warnings } = ConvertedStack::from(&loaded);
         if self.strict || self.change.dry_run {
             report_warnings(&warnings, self.strict)?;
@@ -116,7 +117,8 @@ impl DeployFlags {
 
         let request =
             ApplyStackRequest { spec: Some(spec), prune: self.prune, ..Default::default() };
-        let request = self.prepare(client, request, &builds).await?;
+        let mut request = self.prepare(client, request, &builds).await?;
+        stored.store_new_values(&mut request);
         self.change.run(client, StackChange::Deploy(request)).await
     }
 
@@ -153,6 +155,10 @@ impl DeployFlags {
         let Prepared { mut request, unpinned, warnings } =
             pipeline.prepare(request).await.map_err(|error| match error {
                 DeployError::Call(error) => client.convert_error(error),
+                DeployError::Outdated(error) => anyhow!(
+                    "{error}: try again, or add --resolve-image changed to use the image that the \
+                     cluster has"
+                ),
                 other => other.into(),
             })?;
         print_warnings(&warnings);
@@ -197,8 +203,7 @@ async fn assume_unchanged_builds(
     let existing = super::list_stack_services(client, &stack.name).await?;
 
     for build in builds {
-        let spec = stack.services.get_mut(build.index).and_then(|service| service.spec.as_mut());
-        if spec.and_then(|spec| keep_deployed_image(spec, &existing)).is_some() {
+        if build.keep_deployed_image(stack, &existing).is_some() {
             print_warnings(&[format!(
                 "{}: a dry run does not build: the deployment also updates the service if its \
                  image changes",

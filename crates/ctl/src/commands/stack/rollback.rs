@@ -15,6 +15,9 @@ pub struct RollbackFlags {
     /// Revision to restore, as listed by 'stack history' (default: the last one that worked)
     #[arg(long, value_name = "REVISION", value_parser = revision_parser())]
     to: Option<u64>,
+    /// Also restore the data of secrets that 'secret update' has replaced
+    #[arg(long)]
+    restore_secrets: bool,
     #[command(flatten)]
     change: ChangeFlags,
     #[command(flatten)]
@@ -31,6 +34,7 @@ impl RollbackFlags {
         let request = RollbackStackRequest {
             stack: self.stack,
             revision: self.to.unwrap_or(0),
+            restore_secrets: self.restore_secrets,
             ..Default::default()
         };
         self.change.run(client, StackChange::Rollback(request)).await

@@ -14,7 +14,7 @@ pub struct VariablesFlags {
     /// Set a variable (repeatable; without a value, it is read from the environment)
     #[arg(short, long, value_name = "NAME[=VALUE]")]
     env: Vec<String>,
-    /// Remove a variable (repeatable)
+    /// Remove a stored variable, or unset one that the latest revision has (repeatable)
     #[arg(long, value_name = "NAME")]
     env_rm: Vec<String>,
     /// Stack name

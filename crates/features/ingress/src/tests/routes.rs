@@ -150,8 +150,10 @@ async fn route_follows_the_versions_of_its_secret() {
         update(format!("{name}:{HASH}")).await.unwrap();
     }
     assert_eq!(user(), b'd');
-    roll_back(&context, 0).await.unwrap();
-    assert_eq!(user(), b'c');
+    for revision in [3, 2] {
+        roll_back(&context, revision).await.unwrap();
+        assert_eq!(user(), b'd', "a replaced password should not return");
+    }
     let removed = secret::remove(
         &context,
         RemoveSecretRequest { secret: secret_name(), may_remove_stack: false },

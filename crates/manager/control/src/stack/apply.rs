@@ -13,11 +13,13 @@ use swarm_raft_store::{StoreError, View};
 use swarm_rpc::prelude::*;
 
 use super::declaration::{Declared, DeclaredStack, OmittedFiles};
+use super::file::StackFile;
+use super::replaced::{self, Successors};
 use super::revision::{self, Origin};
 use super::rotate::{self, Phase, VersionNames};
 use super::sync_status::Transition;
 use super::writer::{MANIFEST_ID_INDEX, StackWriter};
-use super::{diff, follow, manifest, network, query, state, variables};
+use super::{diff, follow, inputs, manifest, network, query, state, variables};
 use crate::context::ControlContext;
 use crate::operator::ownership::stack_name;
 use crate::service;
@@ -55,11 +57,15 @@ async fn apply_in_phase(
     let changes = request.variables.unwrap_or_default();
     let state = &request.expected_state;
     let result = commit(context, &stack.name, state, follow_effect, &changes, |writer| {
-        let Some(attempt) = sync else { return deploy(writer, &stack, request.prune, phase) };
+        if let Some(attempt) = sync {
+            follow::check_attempt(context, writer.tx.view(), writer.stack, attempt)?;
+        }
+        let admitted = stack.inputs.as_ref().map(|new| inputs::admit(writer, new, &changes.remove));
+        let inputs = admitted.transpose()?;
 
-        follow::check_attempt(context, writer.tx.view(), writer.stack, attempt)?;
         let origin = deploy(writer, &stack, request.prune, phase)?;
-        Ok(Origin { commit: attempt.commit.clone(), ..origin })
+        let commit = sync.map(|attempt| attempt.commit.clone()).unwrap_or_default();
+        Ok(Origin { commit, inputs, ..origin })
     })
     .await?;
     Ok(ApplyStackResponse { result: Some(result) })
@@ -114,7 +120,7 @@ pub async fn roll_back(
         &request.expected_state,
         follow_effect,
         &changes,
-        |writer| restore(writer, request.revision),
+        |writer| restore(writer, &request),
     )
     .await?;
     Ok(RollbackStackResponse { result: Some(result) })
@@ -145,9 +151,13 @@ async fn commit(
 
         let mut writer = StackWriter::new(context, tx, stack);
         let origin = write(&mut writer)?;
+        let has_inputs = origin.inputs.is_some();
         let revision = revision::record(&mut writer, &before, origin)?;
         let StackWriter { services, mut warnings, .. } = writer;
-        variables::store(context, tx, stack, variable_changes)?;
+        variables::store_after(context, tx, &before, stack, variable_changes)?;
+        if has_inputs {
+            variables::clear_unset(tx, stack)?;
+        }
 
         let transition = follow_effect.map(|effect| match effect {
             FollowEffect::Sync(attempt) => Transition::Applied(attempt, revision),
@@ -206,11 +216,16 @@ fn deploy(
     let secrets = rotate::apply(writer, &stack.secrets, phase)?;
     let configs = rotate::apply(writer, &stack.configs, phase)?;
 
-    let services = stack.services.iter().map(|Declared { object, location, .. }| {
-        (with_versions(object.clone(), &secrets, &configs), location.as_str())
-    });
+    let mut services = Vec::new();
+    for Declared { object, location, .. } in &stack.services {
+        let mut service = with_versions(writer.tx.view(), object.clone(), &secrets, &configs);
+        if let Some(declared) = &stack.inputs {
+            inputs::keep_replicas(writer.tx.view(), declared, &mut service);
+        }
+        services.push((service, location.as_str()));
+    }
     let others = if prune { OtherServices::Remove } else { OtherServices::Keep };
-    write_services(writer, services.collect(), others)?;
+    write_services(writer, services, others)?;
 
     let client = writer.context.client.as_ref();
     Ok(Origin {
@@ -218,17 +233,25 @@ fn deploy(
         restored: 0,
         sources: stack.sources.clone(),
         profiles: stack.profiles.clone(),
+        inputs: None,
         source_client_id: client.map(|client| client.id.clone()).unwrap_or_default(),
         commit: String::new(),
     })
 }
 
-/// Restores revision `number`, or the last one that has worked if it is 0.
-fn restore(writer: &mut StackWriter<'_>, number: u64) -> Result<Origin, ApiError> {
+/// Restores the requested revision, or else the last one that has worked. Replaced secrets and the
+/// protection of volumes stay.
+fn restore(
+    writer: &mut StackWriter<'_>,
+    request: &RollbackStackRequest,
+) -> Result<Origin, ApiError> {
     let view = writer.tx.view().clone();
     let stack = writer.stack;
     query::require_stack(&view, stack)?;
-    let number = if number == 0 { revision::last_working_number(&view, stack)? } else { number };
+    let number = match request.revision {
+        0 => revision::last_working_number(&view, stack)?,
+        number => number,
+    };
     let manifest = revision::find(&view, stack, number)?;
 
     let mut existing = manifest.services.iter().filter_map(|s| view.by_name::<Service>(s.name()));
@@ -242,8 +265,6 @@ fn restore(writer: &mut StackWriter<'_>, number: u64) -> Result<Origin, ApiError
     for spec in &manifest.networks {
         network::restore(writer, spec.clone())?;
     }
-    rotate::restore(writer, &manifest.secrets)?;
-    rotate::restore(writer, &manifest.configs)?;
     rotate::check_references(&view, &manifest.services)?;
 
     // Routes refer to secrets by name, and an update of the data renames the replaced version.
@@ -253,14 +274,34 @@ fn restore(writer: &mut StackWriter<'_>, number: u64) -> Result<Origin, ApiError
             names.insert(recorded.name().to_owned(), current.name().to_owned());
         }
     }
+    let mut services: Vec<Service> = manifest
+        .services
+        .iter()
+        .map(|service| with_route_secrets(service.clone(), &names))
+        .collect();
+    let mut secrets = manifest.secrets.clone();
+
+    if request.restore_secrets {
+        writer.replaced.clone_from(&manifest.replaced);
+    } else {
+        writer.replaced.retain(|entry| entry.is_secret);
+        writer.replaced.extend(manifest.replaced.iter().filter(|entry| !entry.is_secret).cloned());
+        writer.warnings.extend(keep_new_secrets(&view, stack, &mut services, &mut secrets)?);
+    }
+    rotate::restore(writer, &secrets)?;
+    rotate::restore(writer, &manifest.configs)?;
+
+    for spec in services.iter_mut().filter_map(|service| service.spec.as_mut()) {
+        if let Some(current) = view.by_name::<Service>(spec.name()) {
+            writer.warnings.extend(service::protection::keep(current, spec));
+        }
+    }
 
     // A revision has no positions in a stack file for errors to refer to.
     let location = "";
-    let services = manifest
-        .services
-        .iter()
-        .map(|service| (with_route_secrets(service.clone(), &names), location));
+    let services = services.into_iter().map(|service| (service, location));
     write_services(writer, services.collect(), OtherServices::Remove)?;
+    variables::restore(writer, number, manifest.inputs.as_ref())?;
 
     service::canary::skip_for_rollback(writer.tx, &view, stack)?;
     service::auto_update::record_rollback(writer.tx, &view, stack)?;
@@ -274,25 +315,71 @@ fn restore(writer: &mut StackWriter<'_>, number: u64) -> Result<Origin, ApiError
         restored: number,
         sources: manifest.sources.clone(),
         profiles: manifest.profiles.clone(),
+        inputs: manifest.inputs.clone(),
         source_client_id: manifest.source_client_id.clone(),
     })
 }
 
-/// Replaces the declared names in a service's secret and config references with the names of the
-/// selected versions.
-fn with_versions(mut service: Service, secrets: &VersionNames, configs: &VersionNames) -> Service {
-    if let Some(container) =
-        service.spec.as_mut().and_then(|spec| spec.task.as_mut()?.container.as_mut())
-    {
-        for secret in &mut container.secrets {
-            select_version(&mut secret.secret_name, secrets);
-        }
-        for config in &mut container.configs {
-            select_version(&mut config.config_name, configs);
+/// Puts their successors in the place of the replaced secrets of a revision. Returns a warning if
+/// there are any.
+fn keep_new_secrets(
+    view: &View,
+    stack: &str,
+    services: &mut [Service],
+    secrets: &mut [Secret],
+) -> Result<Option<String>, ApiError> {
+    let current = manifest::declared_services(view, stack).filter_map(|s| s.spec.as_ref());
+    let mut successors = Successors::new(view, current);
+    for spec in services.iter_mut().filter_map(|service| service.spec.as_mut()) {
+        successors.apply(spec)?;
+    }
+    for secret in secrets {
+        if let Some(successor) = successors.find(view.get::<Secret>(secret.id()))? {
+            secret.clone_from(successor);
         }
     }
 
+    let names = Vec::from_iter(successors.names).join(", ");
+    Ok((!names.is_empty()).then(|| {
+        format!(
+            "the data that 'swarmctl secret update' has set stays in {names}: to restore the \
+             replaced data, add --restore-secrets"
+        )
+    }))
+}
+
+/// Replaces the declared names in a service's secret and config references with the names of the
+/// selected versions.
+fn with_versions(
+    view: &View,
+    mut service: Service,
+    secrets: &VersionNames,
+    configs: &VersionNames,
+) -> Service {
+    if let Some(container) =
+        service.spec.as_mut().and_then(|spec| spec.task.as_mut()?.container.as_mut())
+    {
+        select_versions::<Secret>(view, container, secrets);
+        select_versions::<Config>(view, container, configs);
+    }
+
     with_route_secrets(service, secrets)
+}
+
+/// Selects the version for each reference that has no ID yet.
+fn select_versions<T: StackFile>(
+    view: &View,
+    container: &mut ContainerSpec,
+    versions: &VersionNames,
+) {
+    for (id, name) in T::references_mut(container).into_iter().filter(|(id, _)| id.is_empty()) {
+        let selected = versions.get(name.as_str()).and_then(|version| view.by_name::<T>(version));
+        match selected {
+            // A service that a rollback has restored still uses the name from before the update.
+            Some(file) if replaced::is_renamed(file) => file.id().as_str().clone_into(id),
+            _ => select_version(name, versions),
+        }
+    }
 }
 
 /// Replaces the names of the secrets that a service's routes use.

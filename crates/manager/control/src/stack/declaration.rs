@@ -34,6 +34,7 @@ pub struct DeclaredStack {
     pub configs: Vec<Declared<Config>>,
     pub sources: Vec<ComposeFile>,
     pub profiles: Vec<String>,
+    pub inputs: Option<StackInputs>,
 }
 
 /// The treatment of a secret or config that is declared without data.
@@ -55,7 +56,8 @@ impl DeclaredStack {
             .map_err(|error| ApiError::Invalid(format!("stack: {error}")))?;
         spec.check_size().map_err(|error| ApiError::Invalid(error.to_string()))?;
 
-        let StackSpec { name, services, networks, secrets, configs, sources, profiles } = spec;
+        let StackSpec { name, services, networks, secrets, configs, sources, profiles, inputs } =
+            spec;
         if services.is_empty() {
             return Err(ApiError::Invalid(format!("stack {name} does not declare any services")));
         }
@@ -113,6 +115,7 @@ impl DeclaredStack {
             name,
             sources,
             profiles,
+            inputs,
         })
     }
 

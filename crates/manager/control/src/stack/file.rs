@@ -1,6 +1,5 @@
 //! Operations that stacks need on secrets and configs, which containers receive as files.
 
-use aws_lc_rs::digest::{SHA256, digest};
 use swarm_api::{Config, ConfigSpec, ContainerSpec, Secret, SecretSpec};
 
 use crate::secret_config::SecretOrConfig;
@@ -23,12 +22,6 @@ pub trait StackFile: SecretOrConfig {
     /// Returns whether a container would receive the same file from both objects.
     fn has_same_content(&self, declared: &Self) -> bool {
         self.content() == declared.content() && self.template_driver() == declared.template_driver()
-    }
-
-    /// Like [`Self::has_same_content`], but the data of `declared` is a SHA-256 digest.
-    fn has_same_digest(&self, declared: &Self) -> bool {
-        digest(&SHA256, self.content()).as_ref() == declared.content()
-            && self.template_driver() == declared.template_driver()
     }
 
     fn content(&self) -> &[u8] {

@@ -9,7 +9,7 @@ use swarm_rpc::prelude::*;
 use swarm_spec::redact::{self, Visibility};
 
 use super::data::StackData;
-use super::{diff, drift, history, manifest, outcome, parts, revision};
+use super::{diff, drift, history, manifest, outcome, parts, revision, variables};
 use crate::context::ControlContext;
 use crate::operator::ownership::{has_members, stack_name};
 use crate::operator::restricted_client;
@@ -84,6 +84,7 @@ pub async fn get(
         modified: latest.is_some_and(|latest| !manifest::has_same_specs(latest, &current)),
         follow: stored.and_then(|stored| stored.follow.clone()),
         variables: stored.map(Stack::variable_values).unwrap_or_default().into_keys().collect(),
+        recorded_variables: stored.map(|s| variables::recorded_names(&view, s)).unwrap_or_default(),
         drifted: stored.is_some_and(|stored| drift::has_drifted(&view, stored)),
         is_removed: stored.is_some_and(|stored| history::is_removed(&view, stored)),
         parts: parts::list(&view, stack, &StackData::find(&view, stack)),
@@ -99,7 +100,11 @@ pub async fn get(
 /// Returns whether `client` may read the Compose files of a revision. The operators of a stack share
 /// the files, so that Anna can edit what Bob has deployed. That does not apply to a file with a
 /// credential that only admins see, such as the password of a CIFS volume.
-fn may_read_sources(client: Option<&ApiClient>, stack: &str, manifest: &StackManifest) -> bool {
+pub(super) fn may_read_sources(
+    client: Option<&ApiClient>,
+    stack: &str,
+    manifest: &StackManifest,
+) -> bool {
     let Some(client) = restricted_client(client) else { return true };
     if client.id == manifest.source_client_id {
         return true;

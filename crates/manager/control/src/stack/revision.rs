@@ -24,6 +24,7 @@ pub struct Origin {
     pub restored: u64,
     pub sources: Vec<ComposeFile>,
     pub profiles: Vec<String>,
+    pub inputs: Option<StackInputs>,
     pub source_client_id: String,
     /// Git commit. Empty for a manual deployment.
     pub commit: String,
@@ -35,11 +36,17 @@ pub struct Origin {
 pub fn record(
     writer: &mut StackWriter<'_>,
     before: &View,
-    origin: Origin,
+    mut origin: Origin,
 ) -> Result<u64, ApiError> {
     record_commit(writer, before, &origin.commit)?;
+    if !before.cluster().is_some_and(stack_inputs::is_supported) {
+        origin.inputs = None;
+        writer.replaced.clear();
+    }
 
-    let stored = before.by_name::<Stack>(writer.stack);
+    // A rollback has already restored the variables of the stack.
+    let stored = writer.tx.view().by_name::<Stack>(writer.stack).cloned();
+    let stored = stored.as_ref();
     let declared = writer.declared_files.iter().map(String::as_str);
     let current = manifest::capture(writer.tx.view(), writer.stack, declared);
     let now = writer.context.clock.now();
@@ -76,9 +83,12 @@ pub fn record(
             replaced.outcome = replaced.outcome.take().map(|outcome| outcome.replaced(now));
         }
 
-        let Origin { action, restored, sources, profiles, source_client_id, commit } = origin;
+        let Origin { action, restored, sources, profiles, inputs, source_client_id, commit } =
+            origin;
         let id = writer.manifest_id.clone();
-        let current = StackManifest { id, sources, profiles, source_client_id, ..current };
+        let replaced = writer.replaced.clone();
+        let current =
+            StackManifest { id, sources, profiles, inputs, replaced, source_client_id, ..current };
 
         let author = writer.context.user.clone();
         let outcome = Some(DeployOutcome::new(DeployResult::Deploying));
@@ -88,6 +98,7 @@ pub fn record(
     } else if let Some(stored) = stored {
         // A deployment that changes nothing writes nothing.
         stack = stored.clone();
+        update_inputs(writer, stored, origin)?;
     }
 
     gc::remove_unused(writer)?;
@@ -100,6 +111,26 @@ pub fn record(
         Some(_) => {}
     }
     Ok(number)
+}
+
+/// Gives the latest revision the inputs of `origin`, which produce the same objects. That is how a
+/// revision of version 0.1 gets its record.
+fn update_inputs(
+    writer: &mut StackWriter<'_>,
+    stack: &Stack,
+    origin: Origin,
+) -> Result<(), ApiError> {
+    let Some(latest) = latest_manifest(writer.tx.view(), stack) else { return Ok(()) };
+    let Origin { sources, profiles, inputs, source_client_id, .. } = origin;
+
+    let mut updated = StackManifest { replaced: writer.replaced.clone(), ..latest.clone() };
+    if inputs.is_some() && inputs != latest.inputs {
+        updated = StackManifest { sources, profiles, inputs, source_client_id, ..updated };
+    }
+    if updated != *latest {
+        writer.tx.update(updated)?;
+    }
+    Ok(())
 }
 
 /// Names `commit` as the source of the service versions that this transaction has created. A service

@@ -4,19 +4,21 @@
 //!
 //! A declaration has the data itself, only its SHA-256 digest, or neither if the current version is
 //! to be kept. Digests are for large files, which a client sends in separate requests between the
-//! dry run and the deployment; see [`Phase`].
+//! dry run and the deployment; see [`Phase`]. Data that an update has [`replaced`] selects the
+//! version that has replaced it.
 
 use std::collections::BTreeMap;
 
 use swarm_access::error::ApiError;
 use swarm_api::id::Id;
 use swarm_api::object::Stored;
-use swarm_api::{Config, Secret, Service, StackManifest};
+use swarm_api::{Config, Kind, ReplacedData, Secret, Service, StackManifest};
 use swarm_raft_store::View;
 
 use super::declaration::Declared;
 use super::file::StackFile;
 use super::query::current_manifest;
+use super::replaced;
 use super::versions::{DeclaredNames, version_name};
 use super::writer::StackWriter;
 use crate::operator::check_readable;
@@ -49,9 +51,7 @@ pub fn apply<T: StackFile>(
     let declared_names =
         DeclaredNames::new(declarations.iter().map(|declared| declared.object.name()));
     let in_stack: Vec<&T> = members(&view, writer.stack).collect();
-    // Capturing the current objects is needed only to find the versions that are to be kept.
-    let keeps_any = declarations.iter().any(|declared| declared.is_kept);
-    let current = if keeps_any { Some(current_manifest(&view, writer.stack)) } else { None };
+    let current = current_manifest(&view, writer.stack);
 
     let mut selected = VersionNames::new();
     for Declared { object, external, location, is_digest, is_kept } in declarations {
@@ -79,22 +79,25 @@ pub fn apply<T: StackFile>(
         // As in Docker, an existing object with the declared name joins the stack.
         let mut candidates = versions;
         candidates.extend(with_base_name);
+        // A rollback can have restored a version that an update has renamed.
+        let is_renamed = |file: &&T| file.version_of() == base_name && replaced::is_renamed(*file);
+        candidates.extend(in_stack.iter().copied().filter(is_renamed));
         // Comparing the data of an object that the caller may not use would let the caller guess
         // it.
         candidates.retain(|file| check_readable(client, *file).is_ok());
-        if *is_kept {
-            candidates.retain(|file| is_keepable(current.as_ref(), *file, object));
-        } else {
-            candidates.retain(|file| {
-                if *is_digest {
-                    file.has_same_digest(object)
-                } else {
-                    file.has_same_content(object)
-                }
-            });
-        }
 
-        let newest_match = candidates.into_iter().max_by_key(|file| file.created_index());
+        let newest_match = if *is_kept {
+            candidates.retain(|file| is_keepable(&current, *file, object));
+            candidates.into_iter().max_by_key(|file| file.created_index())
+        } else {
+            let data = if *is_digest {
+                replaced::entry::<T>(base_name, object.content())
+            } else {
+                replaced::entry_of(object)
+            };
+            select(writer, &current, candidates, object, &data)
+        };
+
         // Reuse the newest matching version if there is one. Otherwise a new version is created,
         // which needs the data, except for the placeholder of a dry run.
         let (id, name) = match newest_match {
@@ -122,6 +125,52 @@ pub fn apply<T: StackFile>(
     Ok(selected)
 }
 
+/// Returns the version among `candidates` for the declaration of `object` with `data`, or `None` if a
+/// new one is needed.
+fn select<'v, T: StackFile>(
+    writer: &mut StackWriter<'_>,
+    current: &StackManifest,
+    candidates: Vec<&'v T>,
+    object: &T,
+    data: &ReplacedData,
+) -> Option<&'v T> {
+    let name = object.name();
+    let mut versions: Vec<(&T, ReplacedData)> = Vec::new();
+    for file in
+        candidates.into_iter().filter(|file| file.template_driver() == object.template_driver())
+    {
+        versions.push((file, ReplacedData { name: name.to_owned(), ..replaced::entry_of(file) }));
+    }
+    versions.sort_by_key(|(file, _)| (is_current(current, *file), file.created_index()));
+
+    // A secret that version 0.1 has replaced has no entry, only another name.
+    let is_retired = |file: &T| {
+        T::KIND == Kind::Secret && replaced::is_renamed(file) && !is_current(current, file)
+    };
+    let is_available = |(file, content): &&(&T, ReplacedData)| {
+        !is_retired(file) && !writer.replaced.contains(content)
+    };
+    let matching = versions.iter().filter(is_available).rfind(|(_, content)| content == data);
+    let is_replaced = matching.is_none()
+        && (writer.replaced.contains(data) || versions.iter().any(|(_, content)| content == data));
+
+    if is_replaced && let Some((successor, _)) = versions.iter().rfind(is_available) {
+        let noun = T::NOUN;
+        writer.warnings.push(format!(
+            "{noun} {name} keeps the data of 'swarmctl {noun} update', because the Compose file still \
+             has the replaced data: to return to that, run the update with it"
+        ));
+        return Some(*successor);
+    }
+
+    let selected = matching.map(|(file, _)| *file);
+    writer.replaced.retain(|entry| {
+        let is_same_object = entry.is_secret == data.is_secret && entry.name == name;
+        entry != data && (entry.is_secret || !is_same_object)
+    });
+    selected
+}
+
 /// Stores `object` under the first free version name. Returns the ID and that name.
 fn create_version<T: StackFile>(
     writer: &mut StackWriter<'_>,
@@ -143,9 +192,12 @@ fn create_version<T: StackFile>(
 
 /// Returns whether `stored` can serve a declaration without data: the stack currently uses it, and
 /// it has the declared template driver.
-fn is_keepable<T: StackFile>(current: Option<&StackManifest>, stored: &T, declared: &T) -> bool {
-    current.is_some_and(|manifest| manifest.file_ids().any(|id| id == stored.id().as_str()))
-        && stored.template_driver() == declared.template_driver()
+fn is_keepable<T: StackFile>(current: &StackManifest, stored: &T, declared: &T) -> bool {
+    is_current(current, stored) && stored.template_driver() == declared.template_driver()
+}
+
+fn is_current<T: Stored>(current: &StackManifest, stored: &T) -> bool {
+    current.file_ids().any(|id| id == stored.id().as_str())
 }
 
 fn no_current_version<T: Stored>(name: &str) -> ApiError {

@@ -10,7 +10,9 @@ use std::collections::BTreeSet;
 use swarm_access::error::ApiError;
 use swarm_api::id::Id;
 use swarm_api::object::Stored;
-use swarm_api::{ChangeAction, ContainerSpec, HttpRoute, Secret, Service, Stack};
+use swarm_api::{
+    ChangeAction, ContainerSpec, HttpRoute, Kind, ReplacedData, RunState, Secret, Service, Stack,
+};
 use swarm_raft_store::{Transaction, View};
 use swarm_rpc::{AppliedService, UpdateDataResponse};
 
@@ -18,7 +20,7 @@ use super::file::StackFile;
 use super::revision::{self, Origin};
 use super::versions::replaced_name;
 use super::writer::StackWriter;
-use super::{gc, manifest};
+use super::{gc, manifest, query, replaced};
 use crate::context::ControlContext;
 use crate::in_use;
 use crate::operator::check_readable;
@@ -79,7 +81,8 @@ pub fn current_version<'v, T: StackFile>(
     }
 }
 
-fn base_name<T: StackFile>(file: &T) -> &str {
+/// Returns the name that all versions of `file` share.
+pub(super) fn base_name<T: StackFile>(file: &T) -> &str {
     match file.version_of() {
         "" => file.name(),
         base => base,
@@ -111,6 +114,7 @@ fn replace<T: StackFile>(
 
     let (identical, stale): (Vec<&T>, Vec<&T>) =
         versions.iter().copied().partition(|file| file.has_same_content(&new));
+    let replacement = Replacement::new(before, &stale, &new);
     let stale: BTreeSet<&str> = stale.into_iter().map(|file| file.id().as_str()).collect();
     let stale_users = services_referencing(before, &stale);
 
@@ -131,23 +135,53 @@ fn replace<T: StackFile>(
     for service in &stale_users {
         let desired = retarget::<T>(before, service, &stale, &id, &name);
         services.push(applier.apply(tx, desired)?);
+        keep_completed_run(tx, service)?;
     }
 
     if created || !services.is_empty() {
         let mut stacks: BTreeSet<&str> =
             stale_users.iter().map(|service| stack_name(*service)).collect();
         stacks.extend(versions.iter().map(|file| stack_name(*file)));
-        record_revisions(
-            context,
-            tx,
-            before,
-            stacks,
-            &stale,
-            format!("update {} {name}", T::NOUN),
-        )?;
+        record_revisions(context, tx, before, stacks, &stale, &replacement)?;
         remove_unused(tx, &versions, &id)?;
     }
     Ok(UpdateDataResponse { id: id.into(), name, created, services })
+}
+
+/// An update, as revisions record it.
+struct Replacement {
+    action: String,
+    /// The stack that the object belongs to.
+    stack: String,
+    old: Vec<ReplacedData>,
+    new: ReplacedData,
+}
+
+impl Replacement {
+    fn new<T: StackFile>(view: &View, stale: &[&T], new: &T) -> Self {
+        let stack = stack_name(new);
+        let current = query::current_manifest(view, stack);
+        // Any earlier data of a secret may have leaked.
+        let is_replaced = |file: &&T| {
+            T::KIND == Kind::Secret || current.file_ids().any(|id| id == file.id().as_str())
+        };
+
+        Self {
+            action: format!("update {} {}", T::NOUN, new.name()),
+            stack: stack.to_owned(),
+            old: stale.iter().copied().filter(is_replaced).map(replaced::entry_of).collect(),
+            new: replaced::entry_of(new),
+        }
+    }
+}
+
+/// Keeps a job that has completed from running again, because its work, such as a migration, does not
+/// depend on a password. `before` is the service before the update.
+fn keep_completed_run(tx: &mut Transaction, before: &Service) -> Result<(), ApiError> {
+    let is_complete = before.latest_run().is_some_and(|run| run.state() == RunState::Complete);
+    let updated = tx.view().get::<Service>(before.id()).filter(|_| is_complete).cloned();
+    let Some(updated) = updated else { return Ok(()) };
+    Ok(tx.update(Service { job_status: before.job_status.clone(), ..updated })?)
 }
 
 /// Returns whether `file` is a version that a deployment has selected and that services use.
@@ -211,15 +245,14 @@ fn retarget<T: StackFile>(
     Service { spec, ..Service::default() }
 }
 
-/// Records a revision in each of `stacks` that has a history, so that `stack rollback` restores the
-/// replaced data.
+/// Records a revision in each of `stacks` that has a history.
 fn record_revisions(
     context: &ControlContext,
     tx: &mut Transaction,
     before: &View,
     stacks: BTreeSet<&str>,
     stale: &BTreeSet<&str>,
-    action: String,
+    replacement: &Replacement,
 ) -> Result<(), ApiError> {
     for (index, stack) in stacks.into_iter().enumerate() {
         let Some(stored) = before.by_name::<Stack>(stack) else { continue };
@@ -231,6 +264,9 @@ fn record_revisions(
         writer.manifest_id = context.nth_new_id(1 + index);
         let declared = latest.file_ids().filter(|id| !stale.contains(id));
         writer.declared_files = declared.map(str::to_owned).collect();
+        if stack == replacement.stack {
+            replaced::record(&mut writer.replaced, &replacement.old, &replacement.new);
+        }
 
         // The new revision keeps the Git commit of the previous one if the stack still matches that
         // commit: it is unmodified, and the replaced data is external to it.
@@ -245,9 +281,10 @@ fn record_revisions(
         let origin = Origin {
             restored: 0,
             commit,
-            action: action.clone(),
+            action: replacement.action.clone(),
             sources: latest.sources.clone(),
             profiles: latest.profiles.clone(),
+            inputs: latest.inputs.clone(),
             source_client_id: latest.source_client_id.clone(),
         };
         revision::record(&mut writer, before, origin)?;

@@ -1,6 +1,6 @@
-//! The variables of a stack: the values with which the web UI and the syncs of a repository
-//! interpolate its Compose files. They are part of the `Stack` object, which stays while the stack
-//! has data, and are not part of a revision. Only [`reveal`] returns their values.
+//! The stored variables of a stack: the values that users have set on purpose. They are part of the
+//! `Stack` object, which stays while the stack has data. Only [`reveal`] returns their values, and
+//! those that the latest revision has recorded.
 
 use prost::Message;
 use swarm_access::error::ApiError;
@@ -8,7 +8,8 @@ use swarm_raft_store::{Transaction, View};
 use swarm_rpc::prelude::*;
 
 use super::sync_status::Transition;
-use super::{follow, query};
+use super::writer::StackWriter;
+use super::{follow, inputs, query, revision};
 use crate::context::ControlContext;
 use crate::{operator, policy};
 
@@ -48,14 +49,98 @@ pub async fn reveal(
     operator::check_stack(context.client.as_ref(), &request.stack)?;
 
     let view = context.view().await?;
-    let variables = view.by_name::<Stack>(&request.stack).and_then(|stack| stack.variables.clone());
-    Ok(RevealStackVariablesResponse { variables })
+    let Some(stack) = view.by_name::<Stack>(&request.stack) else {
+        return Ok(RevealStackVariablesResponse::default());
+    };
+
+    let client = context.client.as_ref();
+    let manifest = revision::latest_manifest(&view, stack)
+        .filter(|manifest| query::may_read_sources(client, &request.stack, manifest));
+    let inputs = manifest.and_then(|manifest| manifest.inputs.clone());
+    Ok(RevealStackVariablesResponse { variables: stack.variables.clone(), inputs })
+}
+
+/// Returns the names of the variables that have a value only in the latest revision.
+pub fn recorded_names(view: &View, stack: &Stack) -> Vec<String> {
+    let stored = stack.variable_values();
+    let recorded =
+        inputs::latest(view, stack).into_iter().flat_map(|inputs| inputs.variables.keys());
+    let is_listed =
+        |name: &&String| !stored.contains_key(*name) && !stack.unset_variables().contains(name);
+    recorded.filter(is_listed).cloned().collect()
+}
+
+/// Gives the stored variables the values that they had in revision `number`, whose inputs are
+/// `recorded`. The next deployment would otherwise undo the rollback.
+pub fn restore(
+    writer: &mut StackWriter<'_>,
+    number: u64,
+    recorded: Option<&StackInputs>,
+) -> Result<(), ApiError> {
+    let view = writer.tx.view().clone();
+    let Some(stack) = view.by_name::<Stack>(writer.stack) else { return Ok(()) };
+    let stored = stack.variable_values();
+    if stored.is_empty() {
+        return Ok(());
+    }
+
+    let is_allowed = |recorded: &&StackInputs| {
+        !recorded.is_untrusted || !inputs::excludes_operators(&view, stack)
+    };
+    let Some(recorded) = recorded.filter(is_allowed) else {
+        let cause = if recorded.is_some() {
+            "may have values of an operator"
+        } else {
+            "has no record of them"
+        };
+        writer.warnings.push(format!(
+            "the stored variables stay as they are, because revision {number} {cause}: if a new \
+             value has caused the problem, correct that value too"
+        ));
+        return Ok(());
+    };
+
+    let mut set = recorded.variables.clone();
+    set.retain(|name, value| stored.get(name).is_some_and(|current| current != value));
+    let mut remove = recorded.unset_variables.clone();
+    remove.retain(|name| stored.contains_key(name));
+
+    let changes = VariableChanges { set, remove };
+    if !changes.is_empty() {
+        let names = Vec::from_iter(changes.set.keys().chain(&changes.remove).map(String::as_str));
+        writer.warnings.push(format!(
+            "these stored variables return to their state in revision {number}: {}",
+            names.join(", ")
+        ));
+    }
+    store(writer.context, writer.tx, writer.stack, &changes)
+}
+
+/// Forgets which variables were unset, once a new record of inputs lacks them.
+pub fn clear_unset(tx: &mut Transaction, name: &str) -> Result<(), ApiError> {
+    let stack = tx.view().by_name::<Stack>(name).filter(|s| !s.unset_variables().is_empty());
+    let Some(mut stack) = stack.cloned() else { return Ok(()) };
+    stack.variables.get_or_insert_default().unset.clear();
+    Ok(tx.update(stack)?)
 }
 
 /// Applies `changes` to the stack `name`. Errors never quote a value.
 pub fn store(
     context: &ControlContext,
     tx: &mut Transaction,
+    name: &str,
+    changes: &VariableChanges,
+) -> Result<(), ApiError> {
+    let before = tx.view().clone();
+    store_after(context, tx, &before, name, changes)
+}
+
+/// Like [`store`], in a transaction that may have recorded a revision since the state `before`, whose
+/// variables `changes` can remove.
+pub fn store_after(
+    context: &ControlContext,
+    tx: &mut Transaction,
+    before: &View,
     name: &str,
     changes: &VariableChanges,
 ) -> Result<(), ApiError> {
@@ -69,10 +154,18 @@ pub fn store(
         )));
     };
 
+    let recorded = before.by_name::<Stack>(name).and_then(|old| inputs::latest(before, old));
     let variables = stack.variables.get_or_insert_default();
-    if let Some(unknown) = changes.remove.iter().find(|key| !variables.values.contains_key(*key)) {
-        return Err(ApiError::Invalid(format!("stack {name} has no variable {unknown:?}")));
+    for key in &changes.remove {
+        let is_recorded = recorded.is_some_and(|inputs| inputs.variables.contains_key(key));
+        if !is_recorded && !variables.values.contains_key(key) {
+            return Err(ApiError::Invalid(format!("stack {name} has no variable {key:?}")));
+        }
+        if is_recorded && !variables.unset.contains(key) {
+            variables.unset.push(key.clone());
+        }
     }
+    variables.unset.retain(|key| !changes.set.contains_key(key));
     changes.apply_to(&mut variables.values);
     validate(variables)?;
 

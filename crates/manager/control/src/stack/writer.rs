@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use swarm_api::Stack;
+use swarm_api::{ReplacedData, Stack};
 use swarm_raft_store::Transaction;
 use swarm_rpc::AppliedService;
 
+use super::replaced;
 use crate::context::ControlContext;
 
 /// Index of the new revision's manifest among the IDs of a request. A retry finds its revision by
@@ -22,6 +23,8 @@ pub struct StackWriter<'a> {
     pub declared_files: BTreeSet<String>,
     /// New value of `Stack::managed_files`: the secrets and configs that may be garbage-collected.
     pub managed_files: BTreeSet<String>,
+    /// New value of `StackManifest::replaced`.
+    pub replaced: Vec<ReplacedData>,
     /// ID of the new revision's manifest.
     pub manifest_id: String,
     pub services: Vec<AppliedService>,
@@ -33,12 +36,14 @@ impl<'a> StackWriter<'a> {
     pub fn new(context: &'a ControlContext, tx: &'a mut Transaction, stack: &'a str) -> Self {
         let stored = tx.view().by_name::<Stack>(stack);
         let managed_files = stored.into_iter().flat_map(|s| &s.managed_files).cloned().collect();
+        let replaced = replaced::latest(tx.view(), stack).to_vec();
         Self {
             context,
             tx,
             stack,
             declared_files: BTreeSet::new(),
             managed_files,
+            replaced,
             manifest_id: context.nth_new_id(MANIFEST_ID_INDEX),
             services: Vec::new(),
             warnings: Vec::new(),

@@ -49,6 +49,7 @@ pub fn shop(secret: &str, config: &str) -> StackSpec {
             ..Default::default()
         }],
         profiles: vec!["debug".into()],
+        inputs: None,
     }
 }
 

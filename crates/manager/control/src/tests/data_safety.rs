@@ -328,7 +328,7 @@ async fn backups_and_standby_copies_end_only_on_request() {
         let context = cluster_with_db().await;
         update(&context, with_mounts("db", 1, &[&protected])).await.unwrap();
 
-        assert_eq!(effects(roll_back(&context, "db").await), "no-backups:data,no-standby:data");
+        assert!(message(roll_back(&context, "db").await).contains("protection of a volume"));
         assert_eq!(effects(update(&context, with_mounts("db", 1, &[&mount])).await), expected);
     }
 }

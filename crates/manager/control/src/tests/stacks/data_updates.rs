@@ -28,7 +28,7 @@ fn mounted(context: &ControlContext, service: &str) -> String {
 }
 
 #[tokio::test]
-async fn name_follows_new_data_and_rollback_restores_old_data() {
+async fn name_follows_new_data_and_rollback_keeps_it() {
     let context = test_context().await;
     create_secret(&context, "key").await;
     create_user(&context, "a", "key").await;
@@ -42,13 +42,98 @@ async fn name_follows_new_data_and_rollback_restores_old_data() {
     assert_eq!([mounted(&context, "a"), mounted(&context, "b")], ["new in key", "new in key"]);
     assert_eq!(names::<Secret>(&context), ["key", "key.old"]);
 
-    let rollback =
-        UpdateServiceRequest { service_id: "a".into(), rollback: true, ..Default::default() };
-    service::update(&context, rollback).await.unwrap();
-    assert_eq!(mounted(&context, "a"), "hidden in key");
-    let again = update(&context, "key", "new").await.unwrap();
-    assert_eq!((again.created, again.services.len()), (false, 1));
+    let rollback = |rollback_to| UpdateServiceRequest {
+        service_id: "a".into(),
+        rollback: true,
+        rollback_to,
+        ..Default::default()
+    };
+    let error = service::update(&context, rollback(0)).await.unwrap_err().to_string();
+    assert!(error.contains("differs only in the replaced data of secret key"), "{error}");
+
+    let service = stored::<Service>(&context, "a");
+    let mut edited = service.spec.clone().unwrap();
+    container(&mut edited).image = "nginx:2".into();
+    service::update(&context, update_request(&service, edited)).await.unwrap();
+    service::update(&context, rollback(1)).await.unwrap();
     assert_eq!(mounted(&context, "a"), "new in key");
+    assert_eq!(stored::<Service>(&context, "a").container().unwrap().image, "nginx");
+}
+
+#[tokio::test]
+async fn replaced_secret_returns_only_on_request() {
+    let context = test_context().await;
+    deploy(&context, shop("leaked", "config")).await.unwrap();
+    update(&context, "shop_key", "new").await.unwrap();
+
+    let request = RollbackStackRequest {
+        stack: "shop".into(),
+        revision: 1,
+        restore_secrets: true,
+        ..Default::default()
+    };
+    handlers::roll_back(&context, request).await.unwrap();
+    assert_eq!(web_files(&context)[0], "leaked");
+    assert_eq!(deploy(&context, shop("leaked", "config")).await.unwrap().changes, []);
+
+    // The record outlasts the replaced version, and other data in the file.
+    update(&context, "shop_key", "new").await.unwrap();
+    for round in 0..30 {
+        let result = deploy(&context, shop("leaked", &round.to_string())).await.unwrap();
+        assert!(result.warnings.concat().contains("secret shop_key keeps the data"), "{result:?}");
+        assert_eq!(web_files(&context)[0], "new");
+    }
+    for (in_file, expected) in [("newer", "newer"), ("leaked", "newer")] {
+        deploy(&context, shop(in_file, "config")).await.unwrap();
+        assert_eq!(web_files(&context)[0], expected);
+    }
+
+    update(&context, "shop_key", "leaked").await.unwrap();
+    deploy(&context, shop("leaked", "config")).await.unwrap();
+    assert_eq!(web_files(&context)[0], "leaked");
+}
+
+#[tokio::test]
+async fn rollback_keeps_the_new_data_of_an_external_secret() {
+    let context = test_context().await;
+    create_secret(&context, "shop_key").await;
+    deploy(&context, shop_with(|stack| stack.secrets[0].external = true)).await.unwrap();
+    update(&context, "shop_key", "new").await.unwrap();
+
+    let result = roll_back(&context, 1).await.unwrap();
+
+    assert_eq!(web_files(&context)[0], "new");
+    assert!(result.warnings.concat().contains("--restore-secrets"), "{result:?}");
+}
+
+#[tokio::test]
+async fn replaced_config_stays_until_the_file_changes() {
+    let context = test_context().await;
+    deploy(&context, shop("key", "one")).await.unwrap();
+    let request = UpdateConfigDataRequest { config: "shop_conf".into(), data: "fix".into() };
+    config::update_data(&context, request).await.unwrap();
+
+    for (in_file, expected) in [("one", "fix"), ("two", "two"), ("one", "one")] {
+        deploy(&context, shop("key", in_file)).await.unwrap();
+        assert_eq!(web_files(&context)[1], expected);
+    }
+}
+
+#[tokio::test]
+async fn update_does_not_run_a_completed_job_again() {
+    let context = test_context().await;
+    let job = ReplicatedJobMode { max_concurrent: 1, total_completions: 1 };
+    let mode = Some(service_spec::Mode::ReplicatedJob(job));
+    deploy(&context, shop_with(|stack| web(stack).mode = mode)).await.unwrap();
+    let mut completed = stored::<Service>(&context, "shop_web");
+    let run = JobRun { iteration: 1, state: RunState::Complete.into(), ..JobRun::default() };
+    completed.job_status.get_or_insert_default().runs = vec![run];
+    context.write(|tx| Ok(tx.update(completed.clone())?)).await.unwrap();
+
+    update(&context, "shop_key", "new").await.unwrap();
+
+    assert_eq!(web_files(&context)[0], "new");
+    assert_eq!(stored::<Service>(&context, "shop_web").job_status, completed.job_status);
 }
 
 #[tokio::test]
@@ -86,7 +171,7 @@ async fn update_reaches_rotated_version_and_records_revision() {
     );
     assert_eq!(deploy(&context, shop("three", "other")).await.unwrap().services[0].action, None);
     roll_back(&context, 1).await.unwrap();
-    assert_eq!(web_files(&context), ["one", "config"]);
+    assert_eq!(web_files(&context), ["three", "config"]);
     assert!(remove(&context).await.unwrap().errors.is_empty());
     assert!(names::<Secret>(&context).is_empty());
 }

@@ -1,0 +1,108 @@
+//! The rules that keep a deployment from losing something by omission. They compare its inputs with
+//! those that the latest revision has recorded.
+
+use swarm_access::error::ApiError;
+use swarm_api::object::Stored;
+use swarm_api::service_spec::Mode;
+use swarm_api::{ReplicatedMode, Service, Stack, StackInputs};
+use swarm_raft_store::View;
+
+use super::writer::StackWriter;
+use super::{follow, revision};
+use crate::{operator, policy};
+
+/// Returns the inputs of the latest revision of `stack`, if it has recorded any.
+pub fn latest<'v>(view: &'v View, stack: &Stack) -> Option<&'v StackInputs> {
+    revision::latest_manifest(view, stack)?.inputs.as_ref()
+}
+
+/// Returns the inputs that a sync of `stack` uses where its commit and stored variables have none.
+pub fn for_sync(view: &View, stack: &Stack) -> StackInputs {
+    let recorded = latest(view, stack).filter(|_| !excludes_operators(view, stack));
+    recorded
+        .cloned()
+        .unwrap_or_default()
+        .without_committed()
+        .without_variables(stack.unset_variables())
+}
+
+/// Returns whether the stack has had operators, and now has rights that their values must not get:
+/// host access, or signatures for its builds.
+pub fn excludes_operators(view: &View, stack: &Stack) -> bool {
+    let signs_builds = stack.follow.as_ref().is_some_and(|follow| follow.sign_builds);
+    policy::stored(view, stack.name())
+        .is_some_and(|policy| policy.had_operators && (signs_builds || policy.has_host_access()))
+}
+
+/// Returns `inputs` as the new revision records them. Fails if they lack a variable or file that the
+/// latest revision had, unless a user has unset the variable, or does so with `removed`.
+pub fn admit(
+    writer: &StackWriter<'_>,
+    inputs: &StackInputs,
+    removed: &[String],
+) -> Result<StackInputs, ApiError> {
+    let view = writer.tx.view();
+    let stack = view.by_name::<Stack>(writer.stack);
+    if let Some(stack) = stack
+        && let Some(previous) = latest(view, stack)
+    {
+        check_losses(stack, previous, inputs, removed)?;
+    }
+
+    let client = writer.context.client.as_ref();
+    let is_operator = operator::restricted_client(client).is_some()
+        && !follow::is_controller(client, writer.stack);
+    let had_operators = policy::stored(view, writer.stack).is_some_and(|p| p.had_operators);
+    let is_reviewed = stack.is_some_and(|stack| excludes_operators(view, stack));
+    Ok(StackInputs {
+        is_untrusted: is_operator || (had_operators && !is_reviewed),
+        ..inputs.clone()
+    })
+}
+
+fn check_losses(
+    stack: &Stack,
+    previous: &StackInputs,
+    next: &StackInputs,
+    removed: &[String],
+) -> Result<(), ApiError> {
+    let name = stack.name();
+    let number = stack.latest_revision();
+
+    let mut lost = previous.lost_variables(next);
+    lost.retain(|variable| {
+        !removed.iter().chain(stack.unset_variables()).any(|key| key == variable)
+    });
+    if let Some(first) = lost.first() {
+        let (subject, verb) = match lost.len() {
+            1 => (format!("variable {first} had a value"), "is"),
+            _ => (format!("variables {} had values", lost.join(", ")), "are"),
+        };
+        return Err(ApiError::Conflict(format!(
+            "{subject} in revision {number} of stack {name}, but {verb} not set now: set a value in \
+             .env or with 'swarmctl stack variables --env {first}=VALUE {name}', or go without one \
+             after 'swarmctl stack variables --env-rm {} {name}'",
+            lost.join(" --env-rm ")
+        )));
+    }
+
+    if let Some(file) = previous.lost_files(next).first() {
+        return Err(ApiError::Conflict(format!(
+            "revision {number} of stack {name} was deployed with {file}, which is missing now: \
+             restore the file, or create an empty one to go without its values"
+        )));
+    }
+    Ok(())
+}
+
+/// Keeps `service` from being scaled down if the files state no number of replicas for it.
+pub fn keep_replicas(view: &View, inputs: &StackInputs, service: &mut Service) {
+    let current = view.by_name::<Service>(service.name()).and_then(Service::replicas);
+    if let Some(count) = current
+        && service.replicas().is_some_and(|declared| declared < count)
+        && inputs.default_replicas.iter().any(|name| name == service.name())
+        && let Some(spec) = &mut service.spec
+    {
+        spec.mode = Some(Mode::Replicated(ReplicatedMode { replicas: count }));
+    }
+}
