@@ -141,7 +141,8 @@ fn removed_key_stops_nothing_but_is_rejected(fixture: &Fixture<'_>) {
     assert_rejected(fixture.run(&format!("service create -d {first}")), first);
     assert_rejected(fixture.run("service update -d --force web"), first);
     assert_rejected(fixture.run("service rollback -d shop_web"), first);
-    assert_rejected(fixture.run("stack rollback -d shop"), first);
+    let previous = "$(swarmctl stack history shop | awk 'NR == 3 {print $1}')";
+    assert_rejected(fixture.run(&format!("stack rollback -d --to {previous} shop")), first);
     let scaled = fixture.run("service scale -d web=2");
     assert!(scaled.code == Some(0) && scaled.stderr.contains(VIOLATION), "{scaled:#?}");
     fixture.cluster.wait_running("m1", "web", 2);

@@ -72,7 +72,7 @@ async fn stale_sync_cannot_overwrite_commit_rollback_or_unfollow() {
     assert_eq!((state(&root).status.unwrap().completed_requests, state(&root).requests), (1, 2));
 
     let before_rollback = begin(&root, "c");
-    roll_back(&root, 0).await.unwrap();
+    roll_back(&root, 1).await.unwrap();
     assert_eq!(state(&root).state(), SyncState::Suspended);
     assert!(finish(&begin(&root, "c"), shop("c", "c")).await.is_err());
     resume(&root).await.unwrap();

@@ -137,7 +137,7 @@ impl Fixture {
                     UpdateServiceRequest { service_id, rollback: true, ..Default::default() };
                 drop(service::update(ci, request).await);
             }
-            Action::RollBackStack => drop(roll_back(ci, 0).await),
+            Action::RollBackStack => drop(roll_back_to_previous(ci).await),
             Action::Remove => drop(remove(ci).await),
             Action::AdminDeploys => drop(deploy(&self.root, stack_with("bank", claim)).await),
             Action::Sync => {

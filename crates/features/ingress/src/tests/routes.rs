@@ -83,7 +83,7 @@ async fn deployment_moves_route_and_conflict_names_both_services() {
     );
     deploy(&context, stack(&["b.test"], &[])).await.unwrap();
     assert_eq!(create(&context, routed("blog_web", &["a.test/b"])).await, "");
-    assert_contains(&roll_back(&context, 0).await.unwrap_err(), "belongs to stack blog");
+    assert_contains(&roll_back(&context, 2).await.unwrap_err(), "belongs to stack blog");
 }
 
 #[tokio::test]

@@ -131,7 +131,7 @@ async fn rolled_back_image_is_skipped_until_the_tag_moves() {
     // Rollbacks of deployments count too.
     deploy(&context, following("digest", pinned("1", 'd'))).await.unwrap();
     assert_eq!(current_image(&context), pinned("1", 'd'));
-    roll_back(&context, 0).await.unwrap();
+    roll_back_to_previous(&context).await.unwrap();
     let restored = current_image(&context);
     assert_ne!(restored, pinned("1", 'd'));
     assert_eq!(check(&context, &[("1", 'd')]).await, restored);
@@ -146,7 +146,7 @@ async fn rollback_does_not_record_an_image_of_another_repository() {
     let context = test_context().await;
     deploy(&context, following("digest", pinned("1", 'a'))).await.unwrap();
     deploy(&context, following("digest", format!("attacker:1@{}", digest('b')))).await.unwrap();
-    roll_back(&context, 0).await.unwrap();
+    roll_back_to_previous(&context).await.unwrap();
     assert_eq!(stored::<Service>(&context, "shop_web").auto_update_status, None);
 }
 

@@ -240,8 +240,7 @@ fn has_untested_service(view: &View, revision: &StackRevision) -> bool {
 }
 
 /// Returns the default target of a rollback: the newest revision that has worked and differs from
-/// the latest. If there is none, one that was replaced before it had a result is the best guess.
-/// That includes a revision with a service that has never run its tasks.
+/// the latest. One with a service that has yet to run its first task is the second choice.
 pub fn last_working_number(view: &View, stack: &str) -> Result<u64, ApiError> {
     let revisions = view.by_name::<Stack>(stack).map_or(&[][..], |stack| &stack.revisions);
     let Some((latest, earlier @ [_, ..])) = revisions.split_last() else {
@@ -251,16 +250,15 @@ pub fn last_working_number(view: &View, stack: &str) -> Result<u64, ApiError> {
 
     let manifest_of = |revision: &StackRevision| view.get::<StackManifest>(revision.manifest_id());
     let mut candidates: Vec<&StackRevision> = Vec::new();
-    for revision in earlier.iter().filter(|revision| !revision.result().is_failure()) {
+    // An adopted state has no outcome. It is what ran before the first deployment.
+    for revision in earlier.iter().filter(|r| r.outcome.is_none() || r.result().has_worked()) {
         let manifests = manifest_of(revision).zip(manifest_of(latest));
         if manifests.is_some_and(|(old, new)| !manifest::has_same_specs(old, new)) {
             candidates.push(revision);
         }
     }
 
-    let has_worked = candidates.iter().rfind(|revision| {
-        revision.result() != DeployResult::Superseded && !has_untested_service(view, revision)
-    });
+    let has_worked = candidates.iter().rfind(|revision| !has_untested_service(view, revision));
     has_worked.or(candidates.last()).map(|revision| revision.number).ok_or_else(|| {
         ApiError::Conflict(format!(
             "stack {stack} has no other revision that has worked: select one of 'swarmctl stack \

@@ -92,6 +92,13 @@ pub async fn roll_back(context: &ControlContext, revision: u64) -> Result<StackR
     response.map(|response| response.result.unwrap()).map_err(|error| error.to_string())
 }
 
+/// Restores the revision before the latest. Without tasks, no revision has worked, so none is the
+/// default target.
+pub async fn roll_back_to_previous(context: &ControlContext) -> Result<StackResult, String> {
+    let number = handlers::revision::previous_number(&context.store.view(), "shop");
+    roll_back(context, number).await
+}
+
 pub async fn get(context: &ControlContext) -> GetStackResponse {
     handlers::get(context, GetStackRequest { stack: "shop".into(), revision: 0 }).await.unwrap()
 }

@@ -23,7 +23,12 @@ async fn change_is_rejected_if_stack_differs_from_expected_state() {
     let error = apply(&context, request(&initial)).await.unwrap_err();
     assert!(error.contains("has changed since the preview"), "{error}");
     assert_eq!(apply(&context, request(&current)).await.unwrap().revision, 2);
-    let stale = RollbackStackRequest { stack: "shop".into(), revision: 1, expected_state: current };
+    let stale = RollbackStackRequest {
+        stack: "shop".into(),
+        revision: 1,
+        expected_state: current,
+        ..Default::default()
+    };
     assert!(handlers::roll_back(&context, stale).await.is_err());
 
     // A label does not affect tasks, so it does not change the spec version.

@@ -22,7 +22,11 @@ async fn rollback_restores_services_secrets_and_configs() {
     assert_eq!(web_files(&context), ["key 2", "conf 2"]);
     assert_eq!(names::<Secret>(&context), ["shop_key", "shop_key-2"]);
 
-    assert_eq!(roll_back(&context, 0).await.unwrap().revision, 3);
+    // Revision 1 was replaced before its tasks ran.
+    assert!(
+        roll_back(&context, 0).await.unwrap_err().contains("no other revision that has worked")
+    );
+    assert_eq!(roll_back(&context, 1).await.unwrap().revision, 3);
     assert_eq!(web_files(&context), ["key 1", "conf 1"]);
     assert_eq!(names::<Service>(&context), ["shop_old", "shop_web"]);
     let request = DiffStackRequest { stack: "shop".into(), from: 1, to: 3 };
