@@ -320,6 +320,8 @@ fn client_and_access_pages() {
 
     assert_contains(&run("docs/how-to/web-ui.md", &cluster), &["http://"]);
     run("docs/how-to/sign-in.md", &cluster);
+    run("docs/how-to/single-sign-on.md", &cluster);
+    run("docs/how-to/protect-a-site.md", &cluster);
     run("docs/how-to/configuration.md", &cluster);
     run("docs/how-to/upgrade.md", &cluster);
     run("docs/how-to/notifications.md", &cluster);

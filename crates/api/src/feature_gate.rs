@@ -13,6 +13,7 @@ pub const GATES: &[Gate] = &[
     crate::replica_data::GATE,
     crate::schedule::GATE,
     crate::sign_in::GATE,
+    crate::site::GATE,
     crate::stack_inputs::GATE,
 ];
 

@@ -71,6 +71,7 @@ pub mod certificate;
 pub mod latency;
 pub mod proxy_node;
 pub mod route;
+pub mod site;
 
 // Images and their trust.
 pub mod image_access;

@@ -147,6 +147,7 @@ impl HttpRoute {
             !middleware.allow.is_empty()
                 || middleware.basic_auth.is_some()
                 || middleware.forward_auth.is_some()
+                || middleware.sign_in.is_some()
                 || !middleware.disabled_reason.is_empty()
         })
     }

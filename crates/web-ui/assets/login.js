@@ -12,6 +12,8 @@ const form = document.querySelector("#login");
 let earlierFields = {};
 // The page to open after single sign-on.
 let requestedPage = "/";
+// Whether the person who has signed in has no role, and can only open sites.
+let isVisitor = false;
 
 function showError(message) {
   form.ariaBusy = null;
@@ -41,7 +43,9 @@ function askForCode(next) {
 const isSignInPage = () => /^\/login(\/(invitation|second-factor|callback))?$/.test(location.pathname);
 
 function enter() {
-  if (isSignInPage()) location.replace(requestedPage);
+  const destination = new URL(isSignInPage() ? requestedPage : location.href, location.origin);
+  if (isVisitor && destination.pathname !== "/login/site") showStep("visitor");
+  else if (isSignInPage()) location.replace(requestedPage);
   else location.reload();
 }
 
@@ -62,7 +66,9 @@ async function signIn(fields) {
     return askForCode(JSON.parse(text));
   }
 
-  storePageKey(text);
+  isVisitor = !text;
+  if (!isVisitor) storePageKey(text);
+  localStorage.setItem("pass", response.headers.get("x-swarm-site-pass") ?? "");
   const recoveryCode = response.headers.get("x-swarm-recovery-code");
   if (recoveryCode) {
     showStep("recovery");
@@ -129,6 +135,9 @@ if (form?.dataset.step === "callback") {
   const attempt = JSON.parse(sessionStorage.getItem("sso"));
   sessionStorage.removeItem("sso");
   requestedPage = attempt?.page ?? "/";
-  if (attempt && attempt.state === query.get("state")) signIn({ code: query.get("code"), verifier: attempt.verifier });
-  else showError("this sign-in was not started in this tab");
+  const back = form.querySelector("#back");
+  back.href = requestedPage;
+  if (attempt?.state !== query.get("state")) showError("this sign-in was not started in this tab");
+  else if (back.dataset.failure) showError(back.dataset.failure);
+  else signIn({ code: query.get("code"), verifier: attempt.verifier });
 }

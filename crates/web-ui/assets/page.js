@@ -356,6 +356,7 @@ find("#logout").addEventListener("click", async () => {
   const [message, ok] = await postForm("/logout", {});
   if (!ok) return showToast(message, true);
   localStorage.removeItem("key");
+  localStorage.removeItem("pass");
   location.assign("/login");
 });
 

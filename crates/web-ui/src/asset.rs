@@ -45,6 +45,7 @@ pub static ASSETS: &[Asset] = &[
     asset!("stack.js", SCRIPT_CONTENT_TYPE),
     asset!("stack.css", STYLE_CONTENT_TYPE),
     asset!("login.js", SCRIPT_CONTENT_TYPE),
+    asset!("site.js", SCRIPT_CONTENT_TYPE),
     asset!("login.css", STYLE_CONTENT_TYPE),
     asset!("users.js", SCRIPT_CONTENT_TYPE),
     asset!("objects.css", STYLE_CONTENT_TYPE),

@@ -29,7 +29,7 @@ mod stack;
 mod terminal;
 mod view;
 
-pub use server::authenticator::{Authenticator, SingleSignOn};
+pub use server::authenticator::{Authenticator, SingleSignOn, TicketForm};
 pub use server::login::IssuedContext;
 pub use server::{BusyFlag, Server, ServerConfig};
 pub use session::User;

@@ -18,6 +18,7 @@ use crate::request::host::format_authority;
 use crate::request::{Normalizer, path};
 use crate::response;
 use crate::routing::{NoRoute, Query};
+use crate::site::Cookies;
 use crate::snapshot::{Route, Snapshot};
 use crate::upstream::Target;
 
@@ -144,6 +145,10 @@ impl Handler {
             let unmerged = head.uri.path().contains("//").then(|| head.uri.clone());
             match peer.normalizer.normalize(&mut head, &snapshot.trusted_proxies) {
                 Ok((client, destination)) => {
+                    // Browsers also send the cookies of sign-in to the open routes of a site.
+                    if let Some(cookies) = Cookies::take(&mut head.headers) {
+                        head.extensions.insert(cookies);
+                    }
                     let host = &destination.host.name;
                     (client, select(&snapshot, peer, client, host, &mut head, unmerged))
                 }
@@ -182,6 +187,9 @@ fn select(
     }
     if is_misdirected(snapshot, peer, host) {
         return Action::reject(StatusCode::MISDIRECTED_REQUEST);
+    }
+    if let Some(response) = snapshot.gate.respond(head) {
+        return Action::respond(response);
     }
 
     let schemes = [peer.info.scheme, client.scheme];

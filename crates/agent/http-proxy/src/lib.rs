@@ -7,6 +7,7 @@
 //! - `request`: validation, normalization and forwarding headers.
 //! - `snapshot`, `routing`, `certificates`, `host_map`: the compiled configuration.
 //! - [`middleware`], [`access_log`]: the processing of a request between its route and its task.
+//! - `site`: sign-in for routes.
 //! - [`upstream`]: load balancing, retries and the connections to tasks.
 //! - `interim`, `http2_stream`: what the connections to clients and to tasks have in common.
 //! - [`process`]: the confined process; [`supervisor`]: the daemon's side; [`protocol`]: the
@@ -37,6 +38,7 @@ mod request;
 pub mod response;
 mod routing;
 mod server;
+mod site;
 mod snapshot;
 pub mod supervisor;
 #[cfg(test)]

@@ -11,13 +11,15 @@ use parking_lot::Mutex;
 use prost::Message;
 use swarm_api::{HttpMiddleware, HttpRoute};
 
+use crate::site::Gate;
+
 mod basic_auth;
 mod body_limit;
 mod chain;
 mod compress;
 mod error;
 mod forward_auth;
-mod headers;
+pub(crate) mod headers;
 mod rate_limit;
 mod redirect;
 mod rewrite;
@@ -59,6 +61,11 @@ pub struct Compiled {
 }
 
 impl Chains {
+    /// Returns the state of sign-in that all chains use.
+    pub(crate) fn gate(&self) -> &Arc<Gate> {
+        &self.resources.gate
+    }
+
     /// Compiles the middleware of `route`. Reuses the previous chain if the route is unchanged and
     /// that chain is still alive.
     pub fn compile(&self, service_id: &str, route: &HttpRoute) -> Compiled {

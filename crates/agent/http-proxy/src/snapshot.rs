@@ -13,6 +13,7 @@ use crate::metrics::{RouteCounters, RouteLabels, RouteMetrics};
 use crate::middleware::{Chain, Chains};
 use crate::request::TrustedProxies;
 use crate::routing::RouteTable;
+use crate::site::Gate;
 use crate::upstream::{Target, Upstreams};
 
 /// A compiled configuration.
@@ -27,6 +28,7 @@ pub struct Snapshot {
     /// The port of redirects to HTTPS, unless it is the default.
     pub https_port: Option<u16>,
     pub has_access_log: bool,
+    pub gate: Arc<Gate>,
 }
 
 /// Everything that is required to serve a request after its route is selected.
@@ -72,6 +74,9 @@ impl Compiler {
         let mut services: Vec<_> = config.services.iter().collect();
         services.sort_by(|a, b| a.service_name.cmp(&b.service_name));
 
+        let gate = Arc::clone(self.chains.gate());
+        gate.configure(services.iter().find_map(|service| service.site_authority.as_ref()));
+
         for service in services {
             for route in &service.routes {
                 // A route that remains keeps its counters.
@@ -108,6 +113,7 @@ impl Compiler {
             trusted_proxies: trusted_proxies(&config.settings, errors),
             https_port: https_port.filter(|port| ![0, Scheme::Https.default_port()].contains(port)),
             has_access_log: config.settings.access_log,
+            gate,
         }
     }
 

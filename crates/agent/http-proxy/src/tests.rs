@@ -6,5 +6,6 @@ mod forwarding;
 pub(crate) mod harness;
 mod lifecycle;
 mod protocols;
+mod site;
 mod smuggling;
 mod tls;

@@ -106,7 +106,7 @@ fn targets(
     for route in &service.routes {
         let is_forwarded = !route.is_in_maintenance()
             && !route.always_redirects()
-            && route.disabled_reason().is_none();
+            && (route.disabled_reason().is_none() || route.sign_in().is_some());
         if is_forwarded && let Ok(port) = route.port.try_into() {
             targets.insert(SocketAddrV4::new(address, port));
         }

@@ -22,6 +22,11 @@ impl PersonStatus {
         self.client.as_ref().filter(|client| client.kind() == ClientKind::User)
     }
 
+    /// Returns the client that has the person's role, or `None` for a visitor.
+    pub fn with_role(&self) -> Option<&ApiClient> {
+        self.client.as_ref().filter(|client| !client.visitor)
+    }
+
     /// Returns whether the person has accepted the invitation, in a word or two.
     pub fn status(&self) -> &'static str {
         match self.user() {

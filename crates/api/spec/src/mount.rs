@@ -148,7 +148,7 @@ pub fn parse_csv(text: &str) -> Result<Mount, MountError> {
 }
 
 /// Splits `text` at commas, except within double quotes: `"volume-opt=o=addr=10.0.0.9,rw"`.
-pub(crate) fn split_fields(text: &str) -> Result<Vec<String>, MountError> {
+pub fn split_fields(text: &str) -> Result<Vec<String>, MountError> {
     let mut fields = Vec::new();
     let mut rest = Some(text);
     while let Some(text) = rest {

@@ -53,6 +53,10 @@ pub enum RouteError {
     TooManyHeaders,
     #[error("a route that is only served over HTTP cannot have a certificate")]
     CertificateWithoutHttps,
+    #[error("sign-in needs HTTPS: use the scheme redirect or https")]
+    SignInWithoutHttps,
+    #[error("sign-in needs a host: replace * with the name of the site")]
+    SignInWithoutHost,
     #[error("the secret with the certificate is required")]
     MissingCertificateSecret,
     #[error("a certificate comes from either an issuer or a secret, but not both")]

@@ -58,6 +58,7 @@ impl HttpRoute {
             ("rate-limit", rate_limit.is_some()),
             ("maintenance", maintenance.is_some()),
             ("redirect", !redirects.is_empty()),
+            ("sign-in", middleware.sign_in.is_some()),
             ("basic-auth", middleware.basic_auth.is_some()),
             ("forward-auth", middleware.forward_auth.is_some()),
             ("strip-prefix", !middleware.strip_prefixes.is_empty()),

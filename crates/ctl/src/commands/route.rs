@@ -23,9 +23,9 @@ Keys:
   Matching:     host, path, path-match, header, priority, scheme
   Backend:      port, protocol, response-timeout, idle-timeout, sticky-cookie
   Certificate:  certificate, certificate-secret, key-secret
-  Access:       allow, rate-limit, rate-limit-burst, max-body, maintenance, forward-auth,
-                forward-auth-header, basic-auth-secret, basic-auth-user, basic-auth-realm,
-                basic-auth-remove-header, basic-auth-user-header
+  Access:       allow, rate-limit, rate-limit-burst, max-body, maintenance, sign-in,
+                sign-in-group, sign-in-user, forward-auth, forward-auth-header, basic-auth-secret,
+                basic-auth-user, basic-auth-realm, basic-auth-remove-header, basic-auth-user-header
   Rewriting:    redirect, redirect-pattern, redirect-permanent, strip-prefix, add-prefix,
                 keep-slashes, request-header, response-header, compress";
 

@@ -1,5 +1,7 @@
 //! `swarmctl sso`: manages the OpenID Connect providers through which people and CI jobs sign in.
 
+mod inspect;
+
 use anyhow::{Context, Result, bail};
 use clap::{Args, Subcommand};
 use swarm_api::sign_in::CALLBACK_PATH;
@@ -26,6 +28,12 @@ const COLUMNS: &[Column] = &[
 #[derive(Subcommand, Debug)]
 #[command(defer = true)]
 pub enum SsoCommand {
+    /// Show the settings of a provider, and the claims and matching rules of its latest sign-ins
+    Inspect {
+        /// Provider to show
+        #[arg(value_name = "PROVIDER")]
+        name: String,
+    },
     /// List identity providers
     #[command(alias = "list")]
     Ls(ListFlags),
@@ -57,9 +65,15 @@ pub struct SetFlags {
     /// File with additional CA certificates for the provider
     #[arg(long, value_name = "FILE")]
     ca_file: Option<String>,
+    /// Scopes to request in addition to openid (default: email, profile and, if offered, groups)
+    #[arg(long, value_name = "SCOPE", value_delimiter = ',', conflicts_with = "audience")]
+    scope: Vec<String>,
+    /// Claim with the groups that routes can admit (default: groups)
+    #[arg(long, value_name = "CLAIM", conflicts_with = "audience")]
+    groups_claim: Option<String>,
     /// Give a role to the tokens with certain claims, as in role=operator,stack=shop,groups=dev
     /// (repeatable)
-    #[arg(long, value_name = "RULE", required = true, value_parser = parse_rule)]
+    #[arg(long, value_name = "RULE", required_unless_present = "client_id", value_parser = parse_rule)]
     rule: Vec<SignInRule>,
     /// Name of the provider, which precedes the names of its users
     #[arg(value_name = "PROVIDER")]
@@ -70,6 +84,7 @@ impl SsoCommand {
     /// Runs the subcommand.
     pub async fn run(self, client: &Client) -> Result<()> {
         match self {
+            Self::Inspect { name } => inspect::run(client, &name).await,
             Self::Ls(flags) => list(client, &flags).await,
             Self::Rm { names } => {
                 user::remove(client, ClientKind::Provider, "identity provider", &names).await
@@ -94,12 +109,13 @@ impl SetFlags {
             client_secret: read_secret(self.client_secret_file.as_deref()).await?,
             ca_pem,
             rules: self.rule,
+            groups_claim: self.groups_claim.unwrap_or_default(),
             ..IdentityProvider::default()
         };
 
         // The leader waits for the provider, which can exceed the timeout of other requests.
         let patient_client = client.with_repository_timeout();
-        let request = SetIdentityProviderRequest { provider: Some(provider) };
+        let request = SetIdentityProviderRequest { provider: Some(provider), scopes: self.scope };
         call!(patient_client, set_identity_provider, request)?;
         output::line(&self.name)?;
 
@@ -129,10 +145,10 @@ fn row(provider: &IdentityProvider) -> Record {
         .set("Rules", rules.join(" "))
 }
 
-/// Parses `role=ROLE[,stack=STACK]...[,CLAIM=VALUE]...`.
+/// Parses `role=ROLE[,stack=STACK]...[,CLAIM=VALUE]...`. A field with a comma is in double quotes.
 fn parse_rule(text: &str) -> Result<SignInRule> {
     let mut rule = SignInRule::default();
-    for field in text.split(',') {
+    for field in swarm_spec::mount::split_fields(text)? {
         let (key, value) =
             field.split_once('=').with_context(|| format!("expected KEY=VALUE, not {field:?}"))?;
         let value = value.to_owned();
@@ -160,6 +176,9 @@ mod tests {
     fn rule_keeps_each_condition() {
         let text = "role=operator,stack=shop,stack=blog,ref=refs/heads/main,repository_id=7";
         assert_eq!(parse_rule(text).unwrap().describe(), text);
+
+        let quoted = parse_rule(r#"role=admin,"groups=cn=ops,dc=test""#).unwrap();
+        assert_eq!(quoted.claims["groups"], "cn=ops,dc=test");
 
         for invalid in ["admin", "role=admin,groups=a,groups=b", "role=viewer,role=admin"] {
             assert!(parse_rule(invalid).is_err(), "{invalid}");

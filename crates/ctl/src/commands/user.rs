@@ -4,13 +4,14 @@ use std::time::SystemTime;
 
 use anyhow::{Context, Result};
 use clap::{Args, Subcommand, ValueEnum};
+use swarm_api::site::VISITOR;
 use swarm_api::{ClientKind, ClientRole};
 use swarm_client::people;
 use swarm_docker_types::display::format_ago;
 use swarm_rpc::{InviteUserRequest, PersonStatus, RequireSecondFactorRequest, ResetUserRequest};
 
 use crate::client::{Client, call};
-use crate::commands::api_client::{Role, revoke};
+use crate::commands::api_client::revoke;
 use crate::commands::cluster::get_cluster;
 use crate::output::listing::{Column, ListFlags, Listing};
 use crate::output::record::Record;
@@ -63,6 +64,19 @@ pub enum Requirement {
     Off,
 }
 
+/// Role of a user.
+#[derive(ValueEnum, Clone, Copy, Debug, PartialEq)]
+enum Role {
+    /// Full access to all nodes
+    Admin,
+    /// Deploy and scale services and access their containers (see --stack)
+    Operator,
+    /// Read-only access
+    Viewer,
+    /// No access to the cluster, only to the routes that name the user in sign_in
+    Visitor,
+}
+
 #[derive(Args, Debug)]
 pub struct InviteFlags {
     /// Role of the user
@@ -84,8 +98,15 @@ impl UserCommand {
     pub async fn run(self, client: &Client) -> Result<()> {
         match self {
             Self::Invite(InviteFlags { role, stack, allow, name }) => {
-                let role = ClientRole::from(role).into();
-                let request = InviteUserRequest { name: name.clone(), role, stacks: stack, allow };
+                let visitor = role == Role::Visitor;
+                let role = match role {
+                    Role::Admin => ClientRole::Admin,
+                    Role::Operator => ClientRole::Operator,
+                    Role::Viewer | Role::Visitor => ClientRole::Viewer,
+                };
+                let role = role.into();
+                let request =
+                    InviteUserRequest { name: name.clone(), role, stacks: stack, allow, visitor };
                 let response = call!(client, invite_user, request)?;
                 response.notes.iter().for_each(output::diagnostic);
                 print_invitation(&name, &response.link)
@@ -137,10 +158,10 @@ async fn list(client: &Client, flags: &ListFlags) -> Result<()> {
 }
 
 fn row(person: &PersonStatus, now: SystemTime) -> Record {
-    let client = person.client.as_ref();
+    let client = person.with_role();
     Record::new()
         .set("Name", &person.name)
-        .set("Role", client.map_or("visitor", |client| client.role().as_str()))
+        .set("Role", client.map_or(VISITOR, |client| client.role().as_str()))
         .set("Stacks", client.map(|client| client.stacks.join(",")).unwrap_or_default())
         .set("Status", person.status())
         .set("CreatedAt", format_ago(person.created_at.as_ref(), now))

@@ -5,6 +5,7 @@
 mod ports;
 mod protection;
 mod references;
+pub(crate) mod sites;
 
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
@@ -53,6 +54,7 @@ pub fn admit(
     check_ingress_network(tx, &changed)?;
     check_conflicts(tx, &changed, locate)?;
     references::check(client, tx.view(), &changed, locate)?;
+    sites::check(tx.view(), &changed, locate)?;
     ports::check(tx, claims_ports, locate)
 }
 

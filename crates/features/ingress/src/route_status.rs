@@ -23,6 +23,8 @@ use swarm_route_state::has_routers;
 use swarm_rpc::{ListRoutesRequest, ListRoutesResponse};
 use swarm_spec::route::{AuthResolver, redact_route};
 
+use crate::route_admission::sites;
+
 const IGNORED_LABEL: Code = Code("ignored-traefik-label");
 const FORWARD_AUTH: Code = Code("forward-auth");
 const PROXY: Code = Code("http-proxy");
@@ -45,8 +47,12 @@ impl<'a> Inspector<'a> {
         Self { view, resolver: OnceCell::new() }
     }
 
-    /// Returns why forward authentication denies every request of `route`, if it does.
+    /// Returns why authentication admits no new client to `route`, if it does not.
     fn auth_problem(&self, service: &Service, route: &HttpRoute) -> Option<String> {
+        if let Some(reason) = route.sign_in().and_then(|rule| sites::obstacle(self.view, rule)) {
+            return Some(reason.to_owned());
+        }
+
         let address = &route.forward_auth()?.address;
         let resolver = self.resolver.get_or_init(|| AuthResolver::new(self.view.all::<Service>()));
         let error = resolver.resolve(service, address).err()?;

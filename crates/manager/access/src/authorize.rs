@@ -143,7 +143,7 @@ fn find_client(view: &View, client_id: &str) -> Result<ApiClient, Status> {
             .ok_or_else(|| Status::permission_denied(format!("stack {stack} is not followed")));
     }
 
-    let client = view.client(client_id).cloned();
+    let client = view.client(client_id).filter(|client| !client.visitor).cloned();
     client.ok_or_else(|| Status::permission_denied("this client was removed from the swarm"))
 }
 

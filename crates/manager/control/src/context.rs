@@ -23,6 +23,7 @@ use tonic::{Request, Status};
 
 use crate::Sops;
 use crate::page::PinnedViews;
+use crate::sign_in::reports::Reports;
 use crate::status::StatusCache;
 use crate::write::{ImageAdmission, WriteChecks};
 
@@ -48,6 +49,7 @@ pub struct ControlContext {
     pub acceptance: Acceptance,
     pub(crate) statuses: StatusCache,
     pub(crate) pinned_views: PinnedViews,
+    pub(crate) sign_in_reports: Reports,
     /// The RPC name and request ID. `None` if the client sent no ID.
     pub(crate) idempotency_key: Option<String>,
     /// Version of the calling program. `None` for controllers and third-party clients.
@@ -72,6 +74,7 @@ impl ControlContext {
             acceptance: Acceptance::default(),
             statuses: StatusCache::default(),
             pinned_views: PinnedViews::default(),
+            sign_in_reports: Reports::default(),
             idempotency_key: None,
             caller_version: None,
             replica_read: None,

@@ -5,14 +5,18 @@
 //! has its `digest`.
 
 mod attempts;
+mod claims;
 mod id_token;
+mod identity;
 mod known_browser;
 mod oidc;
 mod password;
 pub mod people;
 mod provider;
+pub(crate) mod reports;
 mod second_factor;
 mod session;
+pub mod site;
 #[cfg(test)]
 mod tests;
 mod user;

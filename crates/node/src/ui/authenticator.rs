@@ -10,9 +10,10 @@ use swarm_api::{ApiClient, Node, time};
 use swarm_ca::{Caller, ClientInfo};
 use swarm_client::Client;
 use swarm_client::endpoint::manager_endpoints;
+use swarm_control::sign_in::site::{self, TicketError, TicketRequest};
 use swarm_rpc::authentication_client::AuthenticationClient;
 use swarm_rpc::{SignInRequest, SignInResponse};
-use swarm_web_ui::{Authenticator, SingleSignOn, User};
+use swarm_web_ui::{Authenticator, SingleSignOn, TicketForm, User};
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -98,6 +99,21 @@ impl Authenticator for ClientAuthenticator {
             Some(SingleSignOn {
                 authorization_url: provider.authorization_url.clone(),
                 ui_url: cluster.remote_access().ui_url()?,
+            })
+        })
+    }
+
+    fn ticket_url(&self, form: TicketForm) -> BoxFuture<'_, Result<String, Status>> {
+        Box::pin(async move {
+            let view = self.site.view().await;
+            let view = view.ok_or_else(|| Status::unavailable("this manager is not ready"))?;
+
+            let TicketForm { pass, site, challenge, state } = &form;
+            let request = TicketRequest { pass, site, challenge, state };
+            site::ticket_url(&view, &request, SystemTime::now().into()).map_err(|error| match error
+            {
+                TicketError::NotSignedIn => Status::unauthenticated(error.to_string()),
+                _ => Status::permission_denied(error.to_string()),
             })
         })
     }

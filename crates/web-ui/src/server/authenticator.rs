@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use futures::future::BoxFuture;
+use serde::Deserialize;
 use swarm_rpc::{SignInRequest, SignInResponse};
 use tonic::Status;
 
@@ -14,6 +15,16 @@ pub struct SingleSignOn {
     pub authorization_url: String,
     /// The web UI, as it is registered with the provider.
     pub ui_url: String,
+}
+
+/// A browser's pass, and the query that the proxy has sent it with.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub struct TicketForm {
+    pub pass: String,
+    pub site: String,
+    pub challenge: String,
+    pub state: String,
 }
 
 /// Connects the sign-in pages to a cluster. The managers verify all credentials.
@@ -34,6 +45,10 @@ pub trait Authenticator: Send + Sync {
 
     /// Returns `None` unless people can sign in through an identity provider.
     fn single_sign_on(&self) -> BoxFuture<'_, Option<SingleSignOn>>;
+
+    /// Returns the URL that brings a ticket to a route with sign-in. Fails with `Unauthenticated` if
+    /// the site exists, but the pass is not valid.
+    fn ticket_url(&self, form: TicketForm) -> BoxFuture<'_, Result<String, Status>>;
 
     /// Returns the endpoints at which the managers accept client certificates.
     fn api_endpoints(&self) -> BoxFuture<'_, Vec<String>>;

@@ -5,6 +5,7 @@
 //! PKCE verifier, without which the code is useless, so any manager can complete it.
 
 mod pages;
+mod site;
 mod step;
 
 use std::time::Duration;
@@ -18,6 +19,7 @@ use axum::{Json, Router};
 use cookie::{Cookie, SameSite};
 use serde::{Deserialize, Serialize};
 use swarm_api::sign_in::CALLBACK_PATH;
+use swarm_api::site::HAND_OVER_PATH;
 use swarm_client::call;
 use swarm_client::engine::api_path;
 use swarm_rpc::{SignInRequest, SignInResponse, SignOutRequest};
@@ -48,6 +50,7 @@ pub(super) fn routes() -> Router<Server> {
         .route("/login/second-factor", get(second_factor_page))
         .route("/login/sso", get(start_single_sign_on))
         .route(CALLBACK_PATH, get(finish_single_sign_on))
+        .route(HAND_OVER_PATH, get(site::page).post(site::issue_ticket))
         .route("/login/certificate", post(issue_certificate))
         .route("/logout", post(log_out))
 }
@@ -122,7 +125,8 @@ struct SessionForm {
     set_up_second_factor: bool,
 }
 
-/// `POST /login`. The response body is the page key, or a [`NextStep`] with the status 202.
+/// `POST /login`. The response body is the page key, which is empty for someone without a role, or a
+/// [`NextStep`] with the status 202.
 async fn open_session(
     State(server): State<Server>,
     Extension(remote): Extension<RemoteAddr>,
@@ -143,12 +147,18 @@ async fn open_session(
         ..SignInRequest::default()
     };
     let response = verify(&server, request, remote).await?;
-    if response.client.is_none() {
+    if response.client.is_none() && response.site_pass.is_empty() {
         return Ok((StatusCode::ACCEPTED, Json(NextStep::new(response))).into_response());
     }
 
-    let session = server.0.sessions.open(wait_for_user(&server, &response, remote).await?);
-    let mut headers = vec![(SET_COOKIE, session_cookie_header(&server, &session.cookie))];
+    let mut headers = Vec::new();
+    let mut page_key = String::new();
+    if response.client.as_ref().is_some_and(|client| !client.visitor) {
+        let session = server.0.sessions.open(wait_for_user(&server, &response, remote).await?);
+        headers.push((SET_COOKIE, session_cookie_header(&server, &session.cookie)));
+        page_key = session.page_key;
+    }
+    headers.push((site::PASS_HEADER, response.site_pass));
     if !response.browser_token.is_empty() {
         let mut browser = new_cookie(&server, BROWSER_COOKIE, &response.browser_token);
         browser.set_max_age(cookie::time::Duration::days(BROWSER_COOKIE_DAYS));
@@ -157,7 +167,7 @@ async fn open_session(
     if !response.recovery_code.is_empty() {
         headers.push((RECOVERY_CODE_HEADER, response.recovery_code));
     }
-    Ok((AppendHeaders(headers), session.page_key).into_response())
+    Ok((AppendHeaders(headers), page_key).into_response())
 }
 
 /// The credential of `swarmctl context login`. See [`SignInRequest`].
@@ -278,21 +288,39 @@ async fn start_single_sign_on(
 struct CallbackQuery {
     code: String,
     state: String,
+    error: String,
+    error_description: String,
 }
 
-/// `GET /login/callback`. Passes the code to the tab or the `swarmctl` that has the verifier.
-async fn finish_single_sign_on(Query(query): Query<CallbackQuery>) -> Response {
-    // The provider's error is not shown, because anyone can put a text into this URL.
-    if query.code.is_empty() {
-        let text = "The identity provider has not signed you in.";
-        let page = Html(page::message_page("Not signed in", text));
-        return (StatusCode::FORBIDDEN, page).into_response();
-    }
+impl CallbackQuery {
+    /// Returns why the provider has sent no code (RFC 6749, section 4.1.2.1), if it has not.
+    fn failure(&self) -> Option<String> {
+        if !self.code.is_empty() {
+            return None;
+        }
 
+        let mut text = "the identity provider has not signed you in".to_owned();
+        for part in [&self.error, &self.error_description].into_iter().filter(|p| !p.is_empty()) {
+            text += &format!(": {:.500}", part.trim_end_matches('.'));
+        }
+        if self.error == "invalid_scope" {
+            text +=
+                ". An admin can choose other scopes with the option --scope of 'swarmctl sso set'";
+        }
+        Some(text)
+    }
+}
+
+/// `GET /login/callback`. Passes the code or the provider's error to the tab or the `swarmctl` that
+/// has the verifier. Anyone can put a text into this URL, so they show an error only if the state is
+/// their own.
+async fn finish_single_sign_on(Query(query): Query<CallbackQuery>) -> Response {
+    let failure = query.failure();
     match query.state.split_once('.').and_then(|(port, _)| port.parse::<u16>().ok()) {
-        None | Some(0) => Html(pages::callback()).into_response(),
+        None | Some(0) => Html(pages::callback(failure.as_deref())).into_response(),
         Some(port) => {
-            let parameters = [("state", query.state.as_str()), ("code", query.code.as_str())];
+            let result = failure.as_deref().map_or(("code", query.code.as_str()), |e| ("error", e));
+            let parameters = [("state", query.state.as_str()), result];
             let url = format!("http://127.0.0.1:{port}/{}", api_path(&[], &parameters));
             Redirect::to(&url).into_response()
         }

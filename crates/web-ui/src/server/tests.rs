@@ -215,6 +215,10 @@ impl Authenticator for AnyCredential {
         Box::pin(async { Some(SingleSignOn { authorization_url, ui_url: "https://m1".into() }) })
     }
 
+    fn ticket_url(&self, _: crate::TicketForm) -> BoxFuture<'_, Result<String, tonic::Status>> {
+        Box::pin(async { Err(tonic::Status::unauthenticated("no pass")) })
+    }
+
     fn api_endpoints(&self) -> BoxFuture<'_, Vec<String>> {
         Box::pin(async { vec!["tcp://m1:2376".to_owned()] })
     }
@@ -307,4 +311,15 @@ async fn callback_sends_the_code_only_to_loopback() {
         assert_eq!(response.lines().find_map(|line| line.strip_prefix("location: ")), expected);
         assert!(!response.contains("set-cookie") && !response.contains("evil"), "{response}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn callback_passes_on_the_reason_of_the_provider_as_text() {
+    let server = manager_server();
+    let path = "/login/callback?error=invalid_scope&error_description=%3Cb%3E&state=";
+
+    let page = send_request(&server, "GET", &format!("{path}0.c"), "Host: m1\r\n").await;
+    assert!(page.contains("invalid_scope: &lt;b&gt;. An admin can choose"), "{page}");
+    let redirect = send_request(&server, "GET", &format!("{path}80.c"), "Host: m1\r\n").await;
+    assert!(redirect.contains("location: http://127.0.0.1:80/?state=80.c&error=the"), "{redirect}");
 }

@@ -23,6 +23,7 @@ use super::rewrite::Rewrite;
 use crate::body::Body;
 use crate::client::ClientInfo;
 use crate::response;
+use crate::site::{Gate, SignIn};
 
 const MAINTENANCE_PAGE: &str = "<!DOCTYPE html>\n<html lang=\"en\">\n<title>Maintenance</title>\n\
     <h1>Maintenance</h1>\n<p>This site is temporarily unavailable. Please try again later.</p>\n\
@@ -35,6 +36,7 @@ pub struct Resources {
     match_thread: MatchThread,
     verifier: Verifier,
     compressor: Compressor,
+    pub(super) gate: Arc<Gate>,
 }
 
 /// Compiled middleware of one route.
@@ -49,6 +51,7 @@ struct Steps {
     rate_limit: Option<RateLimit>,
     maintenance_page: Option<Bytes>,
     redirects: Redirects,
+    sign_in: Option<SignIn>,
     basic_auth: Option<BasicAuth>,
     forward_auth: Option<ForwardAuth>,
     max_body_bytes: u64,
@@ -65,7 +68,8 @@ impl Chain {
         route: &HttpRoute,
         spec: &HttpMiddleware,
     ) -> Result<Self, CompileError> {
-        if !spec.disabled_reason.is_empty() {
+        // With `sign_in`, the reason is meant for older proxies.
+        if !spec.disabled_reason.is_empty() && spec.sign_in.is_none() {
             return Ok(Self::disabled(resources));
         }
 
@@ -79,6 +83,7 @@ impl Chain {
             rate_limit: field("rate_limit", rate_limit.transpose())?,
             maintenance_page: spec.maintenance.as_ref().map(maintenance_page),
             redirects: field("redirects", Redirects::new(&spec.redirects))?,
+            sign_in: spec.sign_in.as_ref().map(|rule| SignIn::new(rule, &resources.gate)),
             basic_auth: field("basic_auth", basic_auth.transpose())?,
             forward_auth: field("forward_auth", forward_auth.transpose())?,
             max_body_bytes: spec.max_body_bytes,
@@ -130,6 +135,15 @@ impl Chain {
             let preference = steps.compress.then(|| Preference::of(&head));
 
             let mut rejection = steps.screen(&self.resources, &head, client).await;
+            let mut access = None;
+            if rejection.is_none()
+                && let Some(sign_in) = &steps.sign_in
+            {
+                match sign_in.check(&mut head) {
+                    Ok(granted) => access = Some(granted),
+                    Err(response) => rejection = Some(*response),
+                }
+            }
             if rejection.is_none()
                 && let Some(auth) = &steps.basic_auth
             {
@@ -147,6 +161,9 @@ impl Chain {
             };
 
             steps.response_headers.apply(response.headers_mut());
+            if let Some(access) = access {
+                response = access.guard(response);
+            }
             match preference {
                 Some(preference) => self.resources.compressor.apply(preference, response),
                 None => response,

@@ -28,6 +28,7 @@ use super::transport::{Channel, Key, Transport};
 use super::tunnel::Tunnel;
 use crate::body::Body;
 use crate::client::ClientInfo;
+use crate::site::Access;
 
 /// Time for the last steps of an upgrade, which only flush buffers.
 const UPGRADE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -76,6 +77,7 @@ impl Target {
     ) -> Result<Response<Body>, Error> {
         let cookie = self.sticky_cookie.as_deref();
         let token = cookie.and_then(|name| Token::from_request(request.headers(), name));
+        let access = request.extensions().get::<Access>().cloned();
         let outgoing = Outgoing::new(request, self.h2c)?;
         let timeouts =
             if outgoing.is_grpc { &self.stream_timeouts } else { &self.request_timeouts };
@@ -91,7 +93,7 @@ impl Target {
         // The version of the task's connection must not affect the client's.
         *response.version_mut() = Version::HTTP_11;
         if response.status() == StatusCode::SWITCHING_PROTOCOLS {
-            return self.upgrade(response, outgoing, transport, lease);
+            return self.upgrade(response, outgoing, transport, lease, access);
         }
 
         repair_length(response.headers_mut());
@@ -172,6 +174,7 @@ impl Target {
         mut outgoing: Outgoing,
         transport: Transport,
         mut lease: Lease,
+        access: Option<Access>,
     ) -> Result<Response<Body>, Error> {
         let client = match outgoing.upgrade.take() {
             Some(client) if outgoing.accepts_upgrade(response.headers()) => client,
@@ -182,7 +185,16 @@ impl Target {
         };
 
         // Ends with the client's connection, which the server supervises.
-        tokio::spawn(run_upgraded(client, transport, lease, self.stream_timeouts.idle));
+        let tunnel = run_upgraded(client, transport, lease, self.stream_timeouts.idle);
+        tokio::spawn(async move {
+            match access {
+                Some(access) => tokio::select! {
+                    () = tunnel => {}
+                    () = access.ended() => {}
+                },
+                None => tunnel.await,
+            }
+        });
 
         let mut response = response.map(|_| Body::empty());
         response.extensions_mut().remove::<OnUpgrade>();

@@ -54,6 +54,13 @@ objects! {
         sticky_cookie: String [omitempty],
         disabled_reason: String [omitempty],
         keep_slashes: bool [omitempty],
+        sign_in: Option<SignIn> [omitempty],
+    }
+
+    /// The people whom a route admits.
+    pub struct SignIn mirrors api::HttpSignIn {
+        groups: Vec<String> [omitempty],
+        users: Vec<String> [omitempty],
     }
 
     /// The rate limit per client and node.

@@ -9,7 +9,7 @@ const SENSITIVE_KEYWORDS: [&str; 7] =
 
 /// Fields that match [`SENSITIVE_KEYWORDS`] but are not secret: IDs, addresses, names, public
 /// certificates and container output.
-const NON_SECRET_FIELDS: [&str; 33] = [
+const NON_SECRET_FIELDS: [&str; 34] = [
     "BlobChunk.data",
     "FollowSpec.credentials_secret",
     "FollowSpec.registry_auth_secret",
@@ -33,6 +33,7 @@ const NON_SECRET_FIELDS: [&str; 33] = [
     "UpdateSecretRequest.secret_id",
     "GetSecretRequest.secret",
     "GetStackResponse.secrets",
+    "SiteAuthority.public_key",
     "TunnelKey.public_key",
     "GetAutoSigningResponse.keys",
     "ImageSigner.key_fingerprint",

@@ -3,7 +3,7 @@
 use swarm_api::policy::{Permission, PermissionKind};
 use swarm_api::{
     HttpBasicAuth, HttpForwardAuth, HttpMaintenance, HttpMiddleware, HttpRateLimit, HttpRedirect,
-    HttpRoute, RouteCertificate,
+    HttpRoute, HttpSignIn, RouteCertificate,
 };
 
 use super::Need;
@@ -54,9 +54,11 @@ fn allow_middleware(middleware: &HttpMiddleware) {
         sticky_cookie: _,
         disabled_reason: _,
         keep_slashes: _,
+        sign_in,
     } = middleware;
 
     if let Some(HttpRateLimit { requests: _, period: _, burst: _ }) = rate_limit {}
+    if let Some(HttpSignIn { groups: _, users: _ }) = sign_in {}
     if let Some(HttpMaintenance { page: _ }) = maintenance {}
     for HttpRedirect { pattern: _, location: _, permanent: _ } in redirects {}
     if let Some(auth) = basic_auth {

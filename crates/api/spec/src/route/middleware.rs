@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 use regex::bytes::{Regex, RegexBuilder};
-use swarm_api::{HttpBasicAuth, HttpForwardAuth, HttpMiddleware, HttpRateLimit, HttpRedirect};
+use swarm_api::{
+    HttpBasicAuth, HttpForwardAuth, HttpMiddleware, HttpRateLimit, HttpRedirect, HttpSignIn,
+};
 
 use super::htpasswd;
 
@@ -22,6 +24,8 @@ const MAX_NETWORKS: usize = 256;
 const MAX_REDIRECTS: usize = 16;
 const MAX_PREFIXES: usize = 16;
 const MAX_HEADERS: usize = 64;
+/// Applies to the groups and to the users of sign-in.
+const MAX_PEOPLE: usize = 256;
 const MAX_NAME_BYTES: usize = 128;
 const MAX_VALUE_BYTES: usize = 8 << 10;
 /// Applies to patterns, URLs, paths and realms.
@@ -99,6 +103,8 @@ pub enum InvalidValue {
     AuthTargetSet,
     #[error("authentication cannot set the Host header")]
     AuthSetsHost,
+    #[error("invalid user or group {0:?}: expected a name without control characters")]
+    PersonName(String),
 
     #[error("at most {MAX_HEADERS} headers are allowed")]
     TooManyHeaders,
@@ -149,6 +155,7 @@ pub fn validate(middleware: &HttpMiddleware) -> Result<(), InvalidMiddleware> {
         ("rate_limit", rate_limit.iter().try_for_each(check_rate_limit)),
         ("maintenance", check_size("the page", page_bytes, MAX_PAGE_BYTES)),
         ("redirects", check_each(redirects, MAX_REDIRECTS, check_redirect)),
+        ("sign_in", middleware.sign_in.iter().try_for_each(check_sign_in)),
         ("basic_auth", basic_auth.iter().try_for_each(check_basic_auth)),
         ("forward_auth", forward_auth.iter().try_for_each(check_forward_auth)),
         ("strip_prefixes", check_each(strip_prefixes, MAX_PREFIXES, |text| check_prefix(text))),
@@ -288,6 +295,19 @@ fn check_pattern(pattern: &str) -> Result<()> {
         }
         Ok(())
     })
+}
+
+fn check_sign_in(HttpSignIn { groups, users }: &HttpSignIn) -> Result<()> {
+    check_each(groups, MAX_PEOPLE, |name| check_person_name(name))?;
+    check_each(users, MAX_PEOPLE, |name| check_person_name(name))
+}
+
+fn check_person_name(name: &str) -> Result<()> {
+    check_size("the name", name.len(), MAX_TEXT_BYTES)?;
+    if name.is_empty() || name.contains(char::is_control) {
+        return Err(InvalidValue::PersonName(name.to_owned()));
+    }
+    Ok(())
 }
 
 fn check_basic_auth(auth: &HttpBasicAuth) -> Result<()> {

@@ -17,12 +17,14 @@ const PUBLIC_PORT: &str = "the port is the container port, not the public port: 
     remove https:// if the container listens on port 443";
 const KEYS: &str = "expected host, path, path-match, header, port, protocol, scheme, priority, \
     certificate, certificate-secret, key-secret, allow, rate-limit, rate-limit-burst, \
-    maintenance, redirect, redirect-pattern, redirect-permanent, basic-auth-secret, \
+    maintenance, redirect, redirect-pattern, redirect-permanent, sign-in, sign-in-group, \
+    sign-in-user, basic-auth-secret, \
     basic-auth-user, basic-auth-realm, basic-auth-remove-header, basic-auth-user-header, \
     forward-auth, forward-auth-header, strip-prefix, add-prefix, keep-slashes, request-header, \
     response-header, compress, max-body, response-timeout, idle-timeout or sticky-cookie";
 const REPEATABLE_KEYS: &str = "header allow redirect redirect-pattern redirect-permanent \
-    basic-auth-user forward-auth-header strip-prefix request-header response-header";
+    sign-in-group sign-in-user basic-auth-user forward-auth-header strip-prefix request-header \
+    response-header";
 /// Keys that have an effect only with another key, and that key.
 const DEPENDENT_KEYS: [(&str, &str); 2] =
     [("rate-limit-burst", "rate-limit"), ("forward-auth-header", "forward-auth")];
@@ -71,6 +73,7 @@ fn clear_named_lists(kept: &mut HttpMiddleware, named: &HttpMiddleware) {
     }
 
     clear_if_named(&mut kept.allow, &named.allow);
+    clear_if_named(&mut kept.sign_in, &named.sign_in);
     clear_if_named(&mut kept.redirects, &named.redirects);
     clear_if_named(&mut kept.strip_prefixes, &named.strip_prefixes);
     clear_if_named(&mut kept.request_headers, &named.request_headers);
@@ -247,6 +250,14 @@ fn apply_fields(mut route: HttpRoute, text: &str) -> Result<HttpRoute, RouteErro
             return Err(RouteError::invalid("field", key, format!("requires {required}")));
         }
     }
+    let names_people = seen.contains("sign-in-group") || seen.contains("sign-in-user");
+    if names_people && fields.iter().any(|field| field == "sign-in=false") {
+        return Err(RouteError::invalid(
+            "field",
+            "sign-in",
+            "cannot be false with groups or users",
+        ));
+    }
     if !seen.contains("host") {
         return Err(RouteError::MissingHost);
     }
@@ -309,6 +320,12 @@ fn set_middleware(spec: &mut HttpMiddleware, key: &str, value: &str) -> Result<(
         "redirect" => spec.redirects.push(HttpRedirect { location: text, ..Default::default() }),
         "redirect-pattern" => last_redirect(spec, key)?.pattern = text,
         "redirect-permanent" => last_redirect(spec, key)?.permanent = boolean(key, value)?,
+
+        "sign-in" => {
+            spec.sign_in = boolean(key, value)?.then(|| spec.sign_in.take().unwrap_or_default());
+        }
+        "sign-in-group" => spec.sign_in.get_or_insert_default().groups.push(text),
+        "sign-in-user" => spec.sign_in.get_or_insert_default().users.push(text),
 
         "basic-auth-secret" => spec.basic_auth.get_or_insert_default().secret = text,
         "basic-auth-user" => spec.basic_auth.get_or_insert_default().users.push(text),

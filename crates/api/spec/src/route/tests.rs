@@ -220,3 +220,32 @@ fn validates_domain_constraints() {
         assert_eq!(stored_domain(domain, "node.role==manager"), None, "{domain}");
     }
 }
+
+#[test]
+fn sign_in_needs_a_host_and_https() {
+    let rule = |text: &str| parse(text).map(|route| route.sign_in().cloned());
+    assert_eq!(rule("*.a.test,sign-in=true"), Ok(Some(Default::default())));
+    assert_eq!(rule("a.test,sign-in=false"), Ok(None));
+
+    let listed = rule("a.test,sign-in-group=x,sign-in-group=y,sign-in-user=ann,sign-in=true");
+    let listed = listed.unwrap().unwrap();
+    assert_eq!((listed.groups.join(" "), listed.users.join(" ")), ("x y".into(), "ann".into()));
+
+    assert_eq!(rule("*,sign-in=true"), Err(RouteError::SignInWithoutHost));
+    assert_eq!(rule("http://a.test,sign-in=true"), Err(RouteError::SignInWithoutHttps));
+    assert_eq!(rule("a.test,scheme=both,sign-in=true"), Err(RouteError::SignInWithoutHttps));
+    assert!(rule("a.test,protocol=tls-passthrough,sign-in=true").is_err());
+}
+
+#[test]
+fn change_of_a_route_keeps_sign_in_unless_it_names_it() {
+    let old = parse("a.test,sign-in-group=staff").unwrap();
+    for (change, expected) in [
+        ("a.test,compress=true", "a.test,compress=true,sign-in-group=staff"),
+        ("a.test,sign-in-group=ops", "a.test,sign-in-group=ops"),
+        ("a.test,sign-in=false", "a.test"),
+    ] {
+        assert_eq!(amend(&old, change), parse(expected), "{change}");
+    }
+    assert!(amend(&old, "a.test,sign-in-group=ops,sign-in=false").is_err());
+}

@@ -52,6 +52,9 @@ pub fn canonicalize(route: &mut HttpRoute) -> Result<(), RouteError> {
 
     route.middleware.take_if(|middleware| *middleware == HttpMiddleware::default());
     route.middleware.iter().try_for_each(check_middleware)?;
+    if route.sign_in().is_some() {
+        check_site(route)?;
+    }
 
     for secret in route.secret_names() {
         name::validate_secret_or_config(secret).map_err(RouteError::SecretName)?;
@@ -60,6 +63,18 @@ pub fn canonicalize(route: &mut HttpRoute) -> Result<(), RouteError> {
     match route.protocol() {
         BackendProtocol::TlsPassthrough => check_passthrough(route),
         BackendProtocol::Http | BackendProtocol::H2c => Ok(()),
+    }
+}
+
+/// Checks that the tickets of a route with sign-in reach only the proxy. With a route for every host,
+/// the managers would send a ticket to any domain that a link names.
+fn check_site(route: &HttpRoute) -> Result<(), RouteError> {
+    if route.host.is_empty() {
+        return Err(RouteError::SignInWithoutHost);
+    }
+    match route.scheme() {
+        RouteScheme::Redirect | RouteScheme::Https => Ok(()),
+        RouteScheme::Both | RouteScheme::Http => Err(RouteError::SignInWithoutHttps),
     }
 }
 

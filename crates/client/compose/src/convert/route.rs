@@ -4,7 +4,7 @@
 use swarm_api::route::{ISSUERS, PATH_MATCHES, PROTOCOLS, SCHEMES};
 use swarm_api::{
     HttpBasicAuth, HttpForwardAuth, HttpMaintenance, HttpMiddleware, HttpRateLimit, HttpRedirect,
-    HttpRoute, RouteCertificate, ServiceSpec,
+    HttpRoute, HttpSignIn, RouteCertificate, ServiceSpec,
 };
 use swarm_spec::route;
 
@@ -14,6 +14,8 @@ use crate::node::Value;
 use crate::view::View;
 
 const KEY: &str = "x-http";
+/// The keys that keep clients out.
+const RESTRICTIONS: [&str; 4] = ["allow", "sign_in", "basic_auth", "forward_auth"];
 
 type Parsed<T> = Result<T, Diagnostic>;
 
@@ -144,7 +146,7 @@ fn parse_certificate(view: &View<'_>) -> Parsed<RouteCertificate> {
 fn parse_middleware(view: &View<'_>) -> Parsed<HttpMiddleware> {
     // An incomplete key must not remove a restriction.
     for (entry, value) in view.entries()? {
-        if entry.node.is_null() && ["allow", "basic_auth", "forward_auth"].contains(&&*entry.key) {
+        if entry.node.is_null() && RESTRICTIONS.contains(&&*entry.key) {
             return Err(value.error("must not be empty: remove the key to allow all clients"));
         }
     }
@@ -154,6 +156,7 @@ fn parse_middleware(view: &View<'_>) -> Parsed<HttpMiddleware> {
         rate_limit: view.parse_optional("rate_limit", parse_rate_limit)?,
         maintenance: view.parse_optional("maintenance", parse_maintenance)?.flatten(),
         redirects: view.parse_or_default("redirects", parse_redirects)?,
+        sign_in: view.parse_optional("sign_in", parse_sign_in)?.flatten(),
         basic_auth: view.parse_optional("basic_auth", parse_basic_auth)?,
         forward_auth: view.parse_optional("forward_auth", parse_forward_auth)?,
         strip_prefixes: view.parse_or_default("strip_prefix", strings)?,
@@ -210,6 +213,22 @@ fn parse_redirect(view: &View<'_>) -> Parsed<HttpRedirect> {
         location: location.string()?,
         permanent: view.parse_or_default("permanent", View::boolean)?,
     })
+}
+
+/// Parses a boolean, or a map with `groups` and `users`.
+fn parse_sign_in(view: &View<'_>) -> Parsed<Option<HttpSignIn>> {
+    if is_scalar(view) {
+        return Ok(view.boolean()?.then(HttpSignIn::default));
+    }
+
+    view.entries()?;
+    let groups = view.parse_or_default("groups", strings)?;
+    let users = view.parse_or_default("users", strings)?;
+    // Removing the last name must not admit other people.
+    if groups.is_empty() && users.is_empty() {
+        return Err(view.error("needs groups or users: use true to admit the cluster's users"));
+    }
+    Ok(Some(HttpSignIn { groups, users }))
 }
 
 fn parse_basic_auth(view: &View<'_>) -> Parsed<HttpBasicAuth> {

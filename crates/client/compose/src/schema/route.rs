@@ -85,6 +85,15 @@ pub(super) const KEYS: &[Key] = &[
         "services.*.x-http.[].redirects.[].permanent",
         "whether the redirect is permanent",
     ),
+    supported_with_note(
+        "services.*.x-http.[].sign_in",
+        "true [admits only the cluster's users](how-to/protect-a-site.md), or a map",
+    ),
+    supported_with_note(
+        "services.*.x-http.[].sign_in.groups",
+        "groups of the identity provider to admit",
+    ),
+    supported_with_note("services.*.x-http.[].sign_in.users", "names of the people to admit"),
     supported_with_note("services.*.x-http.[].basic_auth", "requires a user name and password"),
     supported_with_note("services.*.x-http.[].basic_auth.secret", "secret in htpasswd format"),
     supported_with_note("services.*.x-http.[].basic_auth.users", "lines in htpasswd format"),

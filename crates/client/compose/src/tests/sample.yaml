@@ -169,6 +169,8 @@ services:
       - host: b.test
         maintenance: {enabled: false}
         basic_auth: {users: ["a:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g="]}
+      - host: d.test
+        sign_in: {groups: [g], users: u}
   rerouted: {image: i, deploy: {x-http: "c.test:81"}}
   pinned:
     image: i

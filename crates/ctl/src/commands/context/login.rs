@@ -9,6 +9,7 @@ use aws_lc_rs::digest::{SHA256, digest};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use clap::Args;
+use percent_encoding::percent_decode_str;
 use swarm_api::id::random_id;
 use swarm_ca::new_csr;
 use swarm_client::config::context::{Context, TlsFiles};
@@ -148,21 +149,24 @@ fn form(fields: &[(&str, &str)]) -> String {
 }
 
 /// Waits for the redirect whose query starts with `state`. Returns its code, still percent-encoded.
+/// Fails with the provider's reason if it has no code.
 async fn receive_code(listener: &TcpListener, state: &str) -> Result<String> {
-    let prefix = format!("GET /?{state}&code=");
+    let prefix = format!("GET /?{state}&");
     loop {
         let (mut stream, _) = listener.accept().await?;
         let Ok(Ok(line)) = timeout(REQUEST_TIMEOUT, read_request_line(&mut stream)).await else {
             continue;
         };
 
-        if let Some(code) =
-            line.strip_prefix(&prefix).and_then(|rest| rest.split([' ', '&']).next())
-        {
-            // The code is valid even if the tab has been closed.
-            stream.write_all(RESPONSE).await.ok();
-            return Ok(code.to_owned());
+        let parameter = line.strip_prefix(&prefix).and_then(|rest| rest.split([' ', '&']).next());
+        let Some((name, value)) = parameter.and_then(|text| text.split_once('=')) else { continue };
+
+        // The code is valid even if the tab has been closed.
+        stream.write_all(RESPONSE).await.ok();
+        if name != "code" {
+            bail!("{}", percent_decode_str(value).decode_utf8_lossy());
         }
+        return Ok(value.to_owned());
     }
 }
 

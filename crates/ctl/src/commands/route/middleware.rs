@@ -60,6 +60,11 @@ impl Options {
             self.add_flag("redirect-permanent", redirect.permanent);
         }
 
+        if let Some(rule) = &middleware.sign_in {
+            self.add_flag("sign-in", true);
+            self.add_all("sign-in-group", &rule.groups);
+            self.add_all("sign-in-user", &rule.users);
+        }
         if let Some(auth) = &middleware.basic_auth {
             self.add_basic_auth(auth);
         }

@@ -1,22 +1,23 @@
-//! Verifies ID tokens (OpenID Connect Core 1.0, section 3.1.3.7), and applies rules to their claims.
-
-use std::collections::{BTreeMap, BTreeSet};
+//! Verifies ID tokens (OpenID Connect Core 1.0, section 3.1.3.7).
 
 use jsonwebtoken::dangerous::insecure_decode_claims;
+use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::jwk::JwkSet;
 use jsonwebtoken::{Algorithm, DecodingKey, Validation};
-use serde::Deserialize;
-use serde_json::Value;
-use swarm_api::{ClientRole, IdentityProvider, SignInRule};
+use swarm_api::IdentityProvider;
+
+use super::claims::Claims;
 
 /// Seconds by which the clocks of a provider and a manager may differ.
 pub(super) const LEEWAY_SECS: u64 = 60;
 /// Only public-key signatures. With HMAC, the provider's public key would be the signing key.
-const ALGORITHMS: [Algorithm; 7] = [
+const ALGORITHMS: [Algorithm; 9] = [
     Algorithm::RS256,
     Algorithm::RS384,
     Algorithm::RS512,
     Algorithm::PS256,
+    Algorithm::PS384,
+    Algorithm::PS512,
     Algorithm::ES256,
     Algorithm::ES384,
     Algorithm::EdDSA,
@@ -27,7 +28,9 @@ const ALGORITHMS: [Algorithm; 7] = [
 pub(super) enum TokenError {
     #[error("the ID token is invalid: {0}")]
     Invalid(#[from] jsonwebtoken::errors::Error),
-    #[error("the ID token is signed with {0:?}, which is not allowed")]
+    #[error(
+        "the ID token is signed with {0:?}, which is not allowed: choose a key at the provider"
+    )]
     Algorithm(Algorithm),
     #[error("the ID token is not signed with a key of the provider")]
     UnknownKey,
@@ -37,14 +40,15 @@ pub(super) enum TokenError {
     Nonce,
 }
 
-/// The claims of a verified token.
-#[derive(Deserialize)]
-pub(super) struct Claims {
-    pub sub: String,
-    /// Expiry in seconds since the Unix epoch.
-    pub exp: u64,
-    #[serde(flatten)]
-    others: BTreeMap<String, Value>,
+impl TokenError {
+    /// Returns whether newer keys could verify the token. A token need not name its key.
+    pub fn may_need_new_key(&self) -> bool {
+        match self {
+            Self::UnknownKey => true,
+            Self::Invalid(error) => matches!(error.kind(), ErrorKind::InvalidSignature),
+            Self::Algorithm(_) | Self::OtherParty | Self::Nonce => false,
+        }
+    }
 }
 
 /// Returns the issuer that a token claims to have, to select the provider that verifies it.
@@ -89,57 +93,4 @@ pub(super) fn verify(
         }
     }
     Ok(claims)
-}
-
-impl Claims {
-    /// Returns the name for the audit log: the email address, or else the subject.
-    pub fn display_name(&self) -> &str {
-        self.verified_email().unwrap_or(&self.sub)
-    }
-
-    /// Returns the highest role of the matching rules. An operator gets the stacks of all of them.
-    pub fn access(&self, rules: &[SignInRule]) -> Option<(ClientRole, Vec<String>)> {
-        let mut roles = Vec::new();
-        let mut stacks = BTreeSet::new();
-        for rule in rules {
-            if rule.claims.iter().all(|(name, value)| self.has(name, value)) {
-                roles.extend(ClientRole::from_name(&rule.role));
-                stacks.extend(rule.stacks.iter().cloned());
-            }
-        }
-
-        let by_rank = [ClientRole::Admin, ClientRole::Operator, ClientRole::Viewer];
-        let role = by_rank.into_iter().find(|role| roles.contains(role))?;
-        if role != ClientRole::Operator {
-            stacks.clear();
-        }
-        Some((role, stacks.into_iter().collect()))
-    }
-
-    fn has(&self, name: &str, expected: &str) -> bool {
-        match name {
-            "sub" => self.sub == expected,
-            "email" => self.verified_email() == Some(expected),
-            _ => self.others.get(name).is_some_and(|value| contains(value, expected)),
-        }
-    }
-
-    /// At many providers, people can enter any address in their profile.
-    fn verified_email(&self) -> Option<&str> {
-        self.text("email").filter(|_| self.others.get("email_verified") == Some(&Value::Bool(true)))
-    }
-
-    fn text(&self, name: &str) -> Option<&str> {
-        self.others.get(name)?.as_str()
-    }
-}
-
-fn contains(value: &Value, expected: &str) -> bool {
-    match value {
-        Value::String(text) => text == expected,
-        Value::Array(items) => items.iter().any(|item| contains(item, expected)),
-        Value::Number(number) => expected.parse::<serde_json::Number>().is_ok_and(|n| n == *number),
-        Value::Bool(flag) => expected.parse::<bool>() == Ok(*flag),
-        Value::Null | Value::Object(_) => false,
-    }
 }

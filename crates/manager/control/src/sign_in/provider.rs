@@ -21,6 +21,23 @@ use crate::api_client;
 use crate::context::{ControlContext, stored_cluster};
 
 const MAX_RULES: usize = 64;
+const MAX_SCOPES: usize = 32;
+/// Maximum length of a scope or of the name of a claim, in bytes.
+const MAX_NAME_LEN: usize = 256;
+/// Claims that identify a repository or its owner, and that nobody else can get: those of GitHub,
+/// GitLab, Buildkite, CircleCI and Bitbucket. Other IDs, such as `actor_id`, occur in the jobs of
+/// any repository.
+const OWNER_CLAIMS: [&str; 9] = [
+    "repository_id",
+    "repository_owner_id",
+    "project_id",
+    "namespace_id",
+    "organization_id",
+    "pipeline_id",
+    "oidc.circleci.com/project-id",
+    "repositoryUuid",
+    "workspaceUuid",
+];
 
 /// Creates or replaces a provider. Fails unless its discovery document can be read.
 pub(super) async fn set(
@@ -29,7 +46,8 @@ pub(super) async fn set(
 ) -> Result<SetIdentityProviderResponse, ApiError> {
     let mut provider = request.provider.unwrap_or_default();
     validate(&provider)?;
-    oidc::discover(&mut provider).await?;
+    validate_scopes(&provider, &request.scopes)?;
+    oidc::Discovery::fetch(&provider).await?.apply(&mut provider, &request.scopes)?;
 
     let id = context.nth_new_id(0);
     let now = context.clock.system_time();
@@ -37,7 +55,7 @@ pub(super) async fn set(
     Ok(SetIdentityProviderResponse {})
 }
 
-/// Returns the providers without their client secrets.
+/// Returns the providers without their client secrets, and their latest sign-ins.
 pub(super) async fn list(
     context: &ControlContext,
     _: ListIdentityProvidersRequest,
@@ -49,7 +67,7 @@ pub(super) async fn list(
     }
 
     providers.sort_by(|a, b| a.name.cmp(&b.name));
-    Ok(ListIdentityProvidersResponse { providers })
+    Ok(ListIdentityProvidersResponse { providers, reports: context.sign_in_reports.list() })
 }
 
 pub(super) fn validate(provider: &IdentityProvider) -> Result<(), ApiError> {
@@ -58,13 +76,38 @@ pub(super) fn validate(provider: &IdentityProvider) -> Result<(), ApiError> {
     if provider.audience.is_empty() {
         return Err(ApiError::Invalid("a provider needs a client ID or an audience".into()));
     }
-    if !(1..=MAX_RULES).contains(&provider.rules.len()) {
-        return Err(ApiError::Invalid(format!("a provider needs 1 to {MAX_RULES} rules")));
+    // People can sign in without a rule, to open the routes that admit them.
+    if provider.for_jobs && provider.rules.is_empty() {
+        return Err(ApiError::Invalid("a provider for jobs needs a rule".into()));
+    }
+    if provider.rules.len() > MAX_RULES {
+        return Err(ApiError::Invalid(format!("a provider can have at most {MAX_RULES} rules")));
+    }
+    if provider.groups_claim.len() > MAX_NAME_LEN {
+        return Err(ApiError::Invalid(format!("the groups claim exceeds {MAX_NAME_LEN} bytes")));
     }
 
     for rule in &provider.rules {
         let location = format!("rule {}", rule.describe());
         validate_rule(provider, rule).map_err(|error| error.at(&location))?;
+    }
+    Ok(())
+}
+
+fn validate_scopes(provider: &IdentityProvider, scopes: &[String]) -> Result<(), ApiError> {
+    if provider.for_jobs && !(scopes.is_empty() && provider.groups_claim.is_empty()) {
+        return Err(ApiError::Invalid("a provider for jobs has no scopes and no groups".into()));
+    }
+    if scopes.len() > MAX_SCOPES {
+        return Err(ApiError::Invalid(format!("a provider can have at most {MAX_SCOPES} scopes")));
+    }
+
+    for scope in scopes {
+        let is_word = scope.bytes().all(|byte| byte.is_ascii_graphic());
+        if !is_word || !(1..=MAX_NAME_LEN).contains(&scope.len()) {
+            let message = format!("invalid scope {scope:?}: expected one word, such as groups");
+            return Err(ApiError::Invalid(message));
+        }
     }
     Ok(())
 }
@@ -82,13 +125,25 @@ fn validate_rule(provider: &IdentityProvider, rule: &SignInRule) -> Result<(), A
 
     // Anyone can get a token from GitHub with any audience and `ref=refs/heads/main`, and can
     // register the name of a repository that was deleted.
-    let has_id = rule.claims.keys().any(|claim| claim == "sub" || claim.ends_with("_id"));
+    let has_id = rule.claims.iter().any(|(claim, value)| identifies_owner(claim, value));
     if provider.for_jobs && !has_id {
-        let message = "the jobs of other people could match it: add the claim sub or an ID, such as \
-                       repository_id=123456";
+        let message = "the jobs of other people could match it: add the ID of your repository or of \
+                       its owner, such as repository_id at GitHub or project_id at GitLab";
         return Err(ApiError::Invalid(message.into()));
     }
     Ok(())
+}
+
+/// Returns whether only the jobs of one owner have `value` in `claim`. That holds for a subject,
+/// except for those of GitLab and GitHub, which consist of names. GitHub can add `@ID` to each name.
+fn identifies_owner(claim: &str, value: &str) -> bool {
+    let mut parts = value.split(':');
+    match (claim, parts.next(), parts.next()) {
+        ("sub", Some("project_path"), _) => false,
+        ("sub", Some("repo"), repository) => repository.is_some_and(|name| name.contains('@')),
+        ("sub", ..) => true,
+        _ => OWNER_CLAIMS.contains(&claim),
+    }
 }
 
 /// Stores the provider under the new ID `id`, which ends the sessions of the one that it replaces.

@@ -1,21 +1,21 @@
-//! Exchanges an ID token for a short-lived API client. The provider is not contacted again, so the
-//! client keeps working while the provider is down.
+//! Exchanges an ID token for a short-lived API client, and for a pass to the routes with sign-in.
+//! The provider is not contacted again, so both keep working while the provider is down.
 
 use std::time::{Duration, SystemTime};
 
 use swarm_access::error::ApiError;
 use swarm_api::id::random_id;
-use swarm_api::sanitize::escape_single_line;
 use swarm_api::sign_in::CALLBACK_PATH;
 use swarm_api::time::{UnixTime, timestamp};
-use swarm_api::{ApiClient, ClientKind, IdentityProvider};
+use swarm_api::{ApiClient, ClientKind, IdentityProvider, SiteTicket};
 use swarm_raft_store::{Transaction, View};
 use swarm_rpc::audit::ObjectName;
-use swarm_rpc::{SignInRequest, SignInResponse};
+use swarm_rpc::{SignInReport, SignInRequest, SignInResponse};
 
 use super::id_token::{self, LEEWAY_SECS};
-use super::oidc::{self, KeyCache};
-use super::{new_browser_digest, sha256};
+use super::identity::{self, Identity};
+use super::oidc::KeyCache;
+use super::{new_browser_digest, people, sha256, site};
 use crate::context::{ControlContext, stored_cluster};
 use crate::{api_client, policy};
 
@@ -27,8 +27,8 @@ const MAX_SESSIONS: usize = 512;
 const MAX_SESSIONS_PER_SUBJECT: usize = 32;
 const MAX_USED_TOKENS: usize = 2048;
 
-/// Verifies the code or the ID token of `request`, and stores a client with the role that the
-/// provider's rules give it.
+/// Verifies the code or the ID token of `request`, and admits its owner. Admins can read a report
+/// about the attempt.
 pub(super) async fn start(
     context: &ControlContext,
     keys: &KeyCache,
@@ -36,60 +36,129 @@ pub(super) async fn start(
     audit: &ObjectName,
 ) -> Result<SignInResponse, ApiError> {
     let view = context.view().await?;
-    let cluster = stored_cluster(&view)?;
     let (provider_id, provider) = find_provider(&view, request)?;
+    let ui_url = stored_cluster(&view)?.remote_access().ui_url().unwrap_or_default();
 
-    // The nonce is the PKCE challenge. A stolen code is therefore useless without the verifier, even
-    // if the provider ignores PKCE.
-    let (token, nonce, lifetime) = if provider.for_jobs {
-        (request.id_token.clone(), None, JOB_LIFETIME)
-    } else {
-        let url = cluster.remote_access().ui_url().unwrap_or_default() + CALLBACK_PATH;
-        let token = oidc::exchange_code(provider, &request.code, &request.verifier, &url).await?;
-        (token, Some(sha256(&request.verifier)), PERSON_LIFETIME)
+    let mut report = SignInReport {
+        provider: provider.name.clone(),
+        time: Some(context.clock.now().into()),
+        ..SignInReport::default()
     };
-    let signing_keys = keys.get(provider).await?;
-    let claims = id_token::verify(&token, provider, &signing_keys, nonce.as_deref())
-        .map_err(|error| ApiError::Denied(error.to_string()))?;
-
-    // The name of no user and no other client contains a colon.
-    let name = format!("{}:{:.200}", provider.name, escape_single_line(claims.display_name()));
-    audit.set(format!("user {name}"));
-    let Some((role, stacks)) = claims.access(&provider.rules) else {
-        return Err(ApiError::Denied(format!("no rule gives {name} a role: ask an admin")));
+    let verified = identity::verify(provider, keys, request, ui_url + CALLBACK_PATH, &mut report);
+    let result = match verified.await {
+        Ok(identity) => {
+            audit.set(format!("user {}", identity.name));
+            let attempt = Attempt { provider_id, provider, identity, csr_der: &request.csr_der };
+            attempt.admit(context, &view, &report.notes).await
+        }
+        Err(error) => Err(error),
     };
 
-    let now = context.clock.system_time();
-    let mut client = ApiClient {
-        id: random_id(),
-        name,
-        kind: ClientKind::Session.into(),
-        provider_id: provider_id.clone(),
-        subject_digest: sha256(&claims.sub),
-        role: role.into(),
-        stacks,
-        created_at: Some(timestamp(now)),
-        expires_at: Some(timestamp(now + lifetime)),
-        digest: new_browser_digest(),
-        ..ApiClient::default()
-    };
-    let mut response = SignInResponse::default();
-    if !request.csr_der.is_empty() {
-        let issued = api_client::certify(cluster, &mut client, &request.csr_der, lifetime, now)?;
-        response.certificate_pem = issued.certificate_pem;
-        response.root_ca_pem = issued.root_ca_pem;
+    report.error = result.as_ref().err().map(ToString::to_string).unwrap_or_default();
+    context.sign_in_reports.add(report);
+    result
+}
+
+/// The sign-in of a person or job whose claims have been verified.
+struct Attempt<'a> {
+    provider_id: &'a str,
+    provider: &'a IdentityProvider,
+    identity: Identity,
+    /// Empty for a browser.
+    csr_der: &'a [u8],
+}
+
+impl Attempt<'_> {
+    /// Stores a client if the rules give a role, and issues a pass to a person's browser. Fails unless
+    /// one of the two opens something. `notes` explain missing claims.
+    async fn admit(
+        &self,
+        context: &ControlContext,
+        view: &View,
+        notes: &[String],
+    ) -> Result<SignInResponse, ApiError> {
+        let now = context.clock.system_time();
+        let mut response = SignInResponse { client: self.client(now), ..Default::default() };
+        let is_browser = !self.provider.for_jobs && self.csr_der.is_empty();
+        let pass = is_browser.then(|| self.pass(response.client.is_some()));
+        let opens_site =
+            || pass.as_ref().is_some_and(|pass| site::is_admitted_anywhere(view, pass));
+        if response.client.is_none() && !opens_site() {
+            return Err(self.rejection(is_browser, notes));
+        }
+
+        if let Some(client) = response.client.as_mut().filter(|_| !self.csr_der.is_empty()) {
+            let cluster = stored_cluster(view)?;
+            let issued = api_client::certify(cluster, client, self.csr_der, self.lifetime(), now)?;
+            response.certificate_pem = issued.certificate_pem;
+            response.root_ca_pem = issued.root_ca_pem;
+        }
+
+        // This bypasses the checks of `ControlContext::write`, which concern specs. On a nearly full
+        // disk they would also lock out the admin who could free it.
+        let stored = context.store.transact(now.into(), |tx| {
+            // Visitors must not use up either limit. The provider accepts their codes only once.
+            if let Some(client) = &response.client {
+                mark_used(tx, &self.identity.id_token, self.identity.claims.exp, now)?;
+                add_session(tx, client, now)?;
+            }
+            match &pass {
+                Some(pass) => site::issue_pass(tx, pass, self.provider_id, now.into()),
+                None => Ok(String::new()),
+            }
+        });
+        let site_pass = stored.await?;
+        Ok(SignInResponse { site_pass, ..response })
     }
 
-    // This bypasses the checks of `ControlContext::write`, which concern specs. On a nearly full disk
-    // they would also lock out the admin who could free it.
-    let stored = context.store.transact(now.into(), |tx| {
-        mark_used(tx, &token, claims.exp, now)?;
-        add_session(tx, &client, now)
-    });
-    stored.await?;
+    fn lifetime(&self) -> Duration {
+        if self.provider.for_jobs { JOB_LIFETIME } else { PERSON_LIFETIME }
+    }
 
-    response.client = Some(client);
-    Ok(response)
+    /// Returns the session, or `None` if no rule gives a role.
+    fn client(&self, now: SystemTime) -> Option<ApiClient> {
+        let Identity { name, claims, .. } = &self.identity;
+        let (role, stacks) = claims.access(&self.provider.rules)?;
+        Some(ApiClient {
+            id: random_id(),
+            name: name.clone(),
+            kind: ClientKind::Session.into(),
+            provider_id: self.provider_id.to_owned(),
+            subject_digest: sha256(&claims.sub),
+            role: role.into(),
+            stacks,
+            created_at: Some(timestamp(now)),
+            expires_at: Some(timestamp(now + self.lifetime())),
+            digest: new_browser_digest(),
+            ..ApiClient::default()
+        })
+    }
+
+    fn pass(&self, has_role: bool) -> SiteTicket {
+        let Identity { name, claims, .. } = &self.identity;
+        let email = claims.verified_email().filter(|email| !email.contains(char::is_control));
+        SiteTicket {
+            person_id: people::sso_id(self.provider_id, &claims.sub),
+            name: name.clone(),
+            email: email.unwrap_or_default().to_owned(),
+            groups: Vec::from_iter(claims.values(self.provider.groups_claim_or_default())),
+            has_role,
+            ..SiteTicket::default()
+        }
+    }
+
+    fn rejection(&self, is_browser: bool, notes: &[String]) -> ApiError {
+        let mut message = format!("no rule gives {} a role", self.identity.name);
+        if is_browser {
+            message += ", and no site admits this person";
+        }
+        if !notes.is_empty() {
+            message += &format!(" ({})", notes.join("; "));
+        }
+
+        let command = format!("swarmctl sso inspect {}", self.provider.name);
+        ApiError::Denied(format!("{message}: an admin can see the claims with '{command}'"))
+    }
 }
 
 /// A code belongs to the provider for people, and a token only to a provider for jobs. A person's

@@ -2,6 +2,8 @@ mod known_browsers;
 mod migration;
 mod revocation;
 mod second_factors;
+mod single_sign_on;
+mod sites;
 
 use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair};
@@ -279,7 +281,7 @@ fn highest_role_of_the_matching_rules_applies() {
         rule("admin", &[], "email", "ann@example.com"),
     ];
     let access = |changes: Value| {
-        serde_json::from_value::<id_token::Claims>(claims(&changes)).unwrap().access(&rules)
+        serde_json::from_value::<super::claims::Claims>(claims(&changes)).unwrap().access(&rules)
     };
 
     let stacks = vec!["blog".to_owned(), "shop".to_owned()];
@@ -299,7 +301,15 @@ fn rejects_rules_that_strangers_could_match() {
     };
 
     assert!(is_valid(rule("admin", &[], "repository_id", "7")));
-    assert!(!is_valid(rule("admin", &[], "ref", "refs/heads/main")));
+    assert!(is_valid(rule("admin", &[], "sub", "repo:acme@1/shop@7:ref:refs/heads/main")));
+    for (claim, value) in [
+        ("ref", "refs/heads/main"),
+        ("actor_id", "1"),
+        ("sub", "repo:acme/shop:ref:refs/heads/a@b"),
+        ("sub", "project_path:acme/shop:ref_type:branch:ref:main"),
+    ] {
+        assert!(!is_valid(rule("admin", &[], claim, value)), "{claim}={value}");
+    }
     assert!(!is_valid(SignInRule { role: "viewer".into(), ..SignInRule::default() }));
 }
 

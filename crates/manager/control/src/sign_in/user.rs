@@ -6,7 +6,7 @@ use swarm_access::error::ApiError;
 use swarm_api::id::random_id;
 use swarm_api::sign_in::MIN_PASSWORD_LEN;
 use swarm_api::time::{UnixTime, timestamp};
-use swarm_api::{ApiClient, ClientKind, UserCredential, name};
+use swarm_api::{ApiClient, ClientKind, ClientRole, SiteTicket, UserCredential, name};
 use swarm_raft_store::{Transaction, View};
 use swarm_rpc::audit::ObjectName;
 use swarm_rpc::{
@@ -16,7 +16,7 @@ use swarm_rpc::{
 
 use super::password::{Hasher, phc_string};
 use super::second_factor::{self, Attempt, Outcome};
-use super::{CENTURY, known_browser, new_browser_digest, people, sha256};
+use super::{CENTURY, known_browser, new_browser_digest, people, sha256, site};
 use crate::api_client;
 use crate::context::{ControlContext, stored_cluster};
 
@@ -28,6 +28,10 @@ pub(super) async fn invite(
     request: InviteUserRequest,
 ) -> Result<InvitationResponse, ApiError> {
     check_name(&request.name)?;
+    let has_rights = !request.stacks.is_empty() || !request.allow.is_empty();
+    if request.visitor && (has_rights || request.role() != ClientRole::Viewer) {
+        return Err(ApiError::Invalid("a visitor has no other role, stacks or permissions".into()));
+    }
     api_client::check_stacks(request.role(), &request.stacks, &request.allow)?;
 
     let now = context.clock.system_time();
@@ -36,6 +40,7 @@ pub(super) async fn invite(
         name: request.name.clone(),
         kind: ClientKind::User.into(),
         role: request.role().into(),
+        visitor: request.visitor,
         stacks: request.stacks.clone(),
         created_at: Some(timestamp(now)),
         expires_at: Some(timestamp(now + CENTURY)),
@@ -294,12 +299,16 @@ fn admit(
     if is_invited || !recovery_code.is_empty() {
         user = end_sessions(tx, user, new_browser_digest(), now)?;
     }
-    Ok(Ok(SignInResponse {
-        client: Some(user),
-        recovery_code,
-        browser_token,
-        ..Default::default()
-    }))
+
+    let pass = SiteTicket {
+        person_id: user.id.clone(),
+        name: user.name.clone(),
+        has_role: !user.visitor,
+        ..SiteTicket::default()
+    };
+    let site_pass = site::issue_pass(tx, &pass, "", now)?;
+    let client = Some(user);
+    Ok(Ok(SignInResponse { client, recovery_code, browser_token, site_pass, ..Default::default() }))
 }
 
 /// Returns the current state of a verified user. Fails if another request has used the invitation or

@@ -4,6 +4,7 @@
 
 mod identity_headers;
 mod service;
+mod site;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -41,7 +42,7 @@ pub(crate) struct HttpCache {
     view: View,
     /// Assignments of the routed services and of their forward authentication targets.
     services: BTreeMap<IdBuf<Service>, ProxiedService>,
-    /// IDs of the services whose routes refer to a secret or another service.
+    /// IDs of the services whose routes refer to a secret, to another service or to people.
     referrers: BTreeSet<IdBuf<Service>>,
     changes: HttpChanges,
 }
@@ -135,7 +136,10 @@ impl HttpCache {
             return outdated;
         }
 
-        if references_may_differ || view.changes_since::<Secret>(before).next().is_some() {
+        if references_may_differ
+            || view.changes_since::<Secret>(before).next().is_some()
+            || site::authority_may_differ(view, before)
+        {
             outdated.extend(self.referrers.iter().cloned());
         }
 

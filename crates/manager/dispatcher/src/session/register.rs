@@ -482,7 +482,11 @@ pub(crate) fn session_message(
         issuer: root.map(issuing_digest).unwrap_or_default(),
         data_path_port: cluster.map_or(0, |c| c.data_path_port),
         heartbeat_period: Some(to_proto(heartbeat_period(view))),
-        api_clients: view.clients().map(|client| client_for(node, client)).collect(),
+        api_clients: view
+            .clients()
+            .filter(|client| !client.visitor)
+            .map(|client| client_for(node, client))
+            .collect(),
         registry,
         registry_caches: cluster.map(|c| c.registry_caches.clone()).unwrap_or_default(),
         default_log_driver: spec.and_then(|spec| spec.default_log_driver.clone()),

@@ -213,3 +213,25 @@ fn replaced_tasks_keep_the_previous_port_of_a_route() {
     assert!(overrides([80, 81], [90, 81], "app:1").is_empty(), "the task is not replaced");
     assert!(overrides([80, 81], [90, 90], "app:2").is_empty(), "the routes had different ports");
 }
+
+#[test]
+fn site_arrives_with_its_revocations_and_is_disabled_for_older_proxies() {
+    let (world, mut cache) = (World::unversioned(&["edge"]), HttpCache::default());
+    let cluster_id = world.store.view().cluster().unwrap().id.clone();
+    world.edit::<Cluster>(&cluster_id, |cluster| {
+        cluster.cluster_version = swarm_api::version::MinorVersion::of_binary().to_string();
+        cluster.root_ca.get_or_insert_default().key_pem = "secret".into();
+    });
+    let route = swarm_spec::route::parse("a.test,sign-in=true").unwrap();
+    world.create_service("web", 1, |spec| spec.routes = vec![route.clone()]);
+
+    let service = assigned(&mut cache, &world, "edge").unwrap();
+    assert!(service.routes[0].sign_in().is_some() && service.routes[0].disabled_reason().is_some());
+    assert_eq!(service.site_authority.unwrap().public_key.len(), 32);
+    cache.take_changes();
+
+    world.create(swarm_api::Person { id: "p1".into(), generation: 2, ..Default::default() });
+    let authority = assigned(&mut cache, &world, "edge").unwrap().site_authority.unwrap();
+    assert_eq!(authority.generation("p1"), 2);
+    assert_eq!(cache.take_changes().services.len(), 1);
+}

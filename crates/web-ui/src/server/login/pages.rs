@@ -69,6 +69,9 @@ fn later_steps() -> Html {
             }
             button.primary type="submit" { "Confirm" }
         }
+        template #visitor-step {
+            p { "You are signed in. You can now open the sites that admit you, but not this web UI." }
+        }
         template #recovery-step {
             p { "If you lose the app, this code lets you set up another. Save it now: it is not shown again." }
             label { "Recovery code" input #recovery-code readonly; }
@@ -97,8 +100,11 @@ pub fn invitation() -> String {
 }
 
 /// Renders the page that sends the provider's code, with the verifier that this tab has kept.
-pub fn callback() -> String {
-    form_page("Signing in", "callback", &html! { p { a href="/" { "Back to the sign-in page" } } })
+/// `failure` is the reason why there is no code.
+pub fn callback(failure: Option<&str>) -> String {
+    let fields =
+        html! { p { a #back href="/" data-failure=[failure] { "Back to the sign-in page" } } };
+    form_page("Signing in", "callback", &fields)
 }
 
 fn form_page(title: &str, step: &str, fields: &Html) -> String {
@@ -111,6 +117,7 @@ fn form_page(title: &str, step: &str, fields: &Html) -> String {
         }
         (later_steps())
         script src=(asset::url("login.js")) defer {}
+        script src=(asset::url("site.js")) defer {}
     };
     minimal_page(title, &content)
 }

@@ -8,6 +8,7 @@ use axum::routing::{get, post};
 use maud::{Html, html};
 use serde::Deserialize;
 use swarm_api::ClientRole;
+use swarm_api::site::VISITOR;
 use swarm_client::{call, people};
 use swarm_rpc::{
     GetClusterRequest, InviteUserRequest, PersonStatus, RemoveApiClientRequest,
@@ -78,10 +79,10 @@ async fn list(context: Context) -> Panel {
 }
 
 fn row(person: &PersonStatus, is_own: bool, is_admin: bool) -> [Html; 6] {
-    let role = person.client.as_ref().map(|client| Permissions::of(client).describe());
+    let role = person.with_role().map(|client| Permissions::of(client).describe());
     [
         html! { (person.name) @if is_own { " " span.badge.info { "you" } } },
-        text(role.as_deref().unwrap_or("visitor")),
+        text(role.as_deref().unwrap_or(VISITOR)),
         html! { span.warning[person.invitation_expired] { (person.status()) } },
         text(person.method()),
         ago(person.created_at.as_ref()),
@@ -126,6 +127,7 @@ fn invite_button() -> Html {
             option value="viewer" { "Viewer: read-only" }
             option value="operator" { "Operator: deploys stacks" }
             option value="admin" { "Admin: root on every node" }
+            option value=(VISITOR) { "Visitor: only opens sites" }
         }
     };
 
@@ -181,8 +183,11 @@ struct UserForm {
 
 /// Creates a user, and returns the invitation link.
 async fn invite(context: Context, Form(form): Form<UserForm>) -> Result<String, HttpError> {
-    let Some(role) = ClientRole::from_name(&form.role) else {
-        return Err(HttpError::invalid("the role must be viewer, operator or admin".to_owned()));
+    let visitor = form.role == VISITOR;
+    let Some(role) = ClientRole::from_name(&form.role).or(visitor.then_some(ClientRole::Viewer))
+    else {
+        let message = "the role must be visitor, viewer, operator or admin";
+        return Err(HttpError::invalid(message.to_owned()));
     };
     let stacks = split_list(&form.stacks);
     if role == ClientRole::Operator && !form.new_stack {
@@ -190,7 +195,7 @@ async fn invite(context: Context, Form(form): Form<UserForm>) -> Result<String, 
     }
 
     let allow = split_list(&form.allow);
-    let request = InviteUserRequest { name: form.name, role: role.into(), stacks, allow };
+    let request = InviteUserRequest { name: form.name, role: role.into(), stacks, allow, visitor };
     Ok(call!(context.client, invite_user, request)?.link)
 }
 

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use swarm_api::site::IDENTITY_HEADERS;
 use swarm_api::{BackendProtocol, HttpRoute};
 
 /// Credentials that the application verifies itself. An open route for its API must pass them on.
@@ -12,7 +13,7 @@ const CREDENTIALS: [&str; 2] = ["authorization", "cookie"];
 pub(super) fn remove_forged(routes: &mut [HttpRoute]) {
     let mut trusted = BTreeMap::new();
     for name in routes.iter().flat_map(identity_headers) {
-        trusted.insert(folded(name), name.clone());
+        trusted.insert(folded(name), name.to_owned());
     }
     trusted.retain(|key, _| !CREDENTIALS.contains(&key.as_str()));
 
@@ -23,7 +24,7 @@ pub(super) fn remove_forged(routes: &mut [HttpRoute]) {
 
         let explicit = route.middleware.iter().flat_map(|spec| spec.request_headers.keys());
         let own: Vec<String> =
-            identity_headers(route).chain(explicit).map(|name| folded(name)).collect();
+            identity_headers(route).chain(explicit.map(String::as_str)).map(folded).collect();
         for (_, name) in trusted.iter().filter(|(key, _)| !own.contains(key)) {
             let changes = &mut route.middleware.get_or_insert_default().request_headers;
             changes.insert(name.clone(), String::new());
@@ -32,10 +33,12 @@ pub(super) fn remove_forged(routes: &mut [HttpRoute]) {
 }
 
 /// Returns the headers that the authentication of `route` sets.
-fn identity_headers(route: &HttpRoute) -> impl Iterator<Item = &String> {
+fn identity_headers(route: &HttpRoute) -> impl Iterator<Item = &str> {
     let basic = route.middleware.iter().flat_map(|spec| &spec.basic_auth);
     let forward = route.forward_auth().into_iter().flat_map(|auth| &auth.response_headers);
-    basic.map(|auth| &auth.user_header).chain(forward).filter(|name| !name.is_empty())
+    let configured = basic.map(|auth| &auth.user_header).chain(forward).map(String::as_str);
+    let fixed: &[&str] = if route.sign_in().is_some() { &IDENTITY_HEADERS } else { &[] };
+    configured.chain(fixed.iter().copied()).filter(|name| !name.is_empty())
 }
 
 /// Returns the form in which the proxy compares names: `Remote_User` is `Remote-User` to CGI.
@@ -63,5 +66,15 @@ mod tests {
             names.collect::<Vec<_>>().join(" ")
         });
         assert_eq!(removed, ["x-user", "remote-user", "remote-user x-user", "remote-user"]);
+    }
+
+    #[test]
+    fn open_route_removes_the_headers_of_sign_in() {
+        let mut routes = ["a.test,sign-in=true", "a.test/api"]
+            .map(|text| swarm_spec::route::parse(text).unwrap());
+        remove_forged(&mut routes);
+
+        let removed = routes.map(|route| route.middleware.unwrap().request_headers.len());
+        assert_eq!(removed, [0, IDENTITY_HEADERS.len()]);
     }
 }

@@ -6,11 +6,13 @@ use std::collections::BTreeMap;
 use swarm_api::canary::traffic_split;
 use swarm_api::route::effective_routes;
 use swarm_api::{
-    HttpBackend, HttpBasicAuth, HttpForwardAuth, HttpServiceAssignment, Secret, Service, Task,
+    HttpBackend, HttpBasicAuth, HttpForwardAuth, HttpServiceAssignment, Secret, Service,
+    SiteAuthority, Task,
 };
 use swarm_raft_store::View;
 use swarm_spec::route::AuthResolver;
 
+use super::site;
 use crate::assignments::endpoint::{is_last_resort, is_open_but_unready, is_ready};
 
 /// Resolves the references of routes in one view.
@@ -18,11 +20,12 @@ pub(super) struct Resolver<'a> {
     view: &'a View,
     /// Built on first use, because it indexes all services.
     auth: OnceCell<AuthResolver<'a>>,
+    site_authority: OnceCell<SiteAuthority>,
 }
 
 impl<'a> Resolver<'a> {
     pub(super) fn new(view: &'a View) -> Self {
-        Self { view, auth: OnceCell::new() }
+        Self { view, auth: OnceCell::new(), site_authority: OnceCell::new() }
     }
 
     pub(super) fn assignment(&self, service: &Service) -> HttpServiceAssignment {
@@ -35,7 +38,12 @@ impl<'a> Resolver<'a> {
             if let Some(auth) = &mut middleware.forward_auth {
                 self.set_target(service, auth);
             }
+            site::close_for_older_proxies(middleware);
         }
+
+        let is_site = routes.iter().any(|route| route.sign_in().is_some());
+        let site_authority =
+            is_site.then(|| self.site_authority.get_or_init(|| site::authority(self.view)).clone());
 
         let mut backends = backends(self.view, service);
         if backends.is_empty() {
@@ -52,6 +60,7 @@ impl<'a> Resolver<'a> {
             backends,
             split: traffic_split(service),
             wakeable: service.is_wakeable(),
+            site_authority,
             digest: 0,
         }
     }
@@ -74,10 +83,11 @@ pub(super) fn reference_may_differ(old: Option<&Service>, new: Option<&Service>)
     old.spec != new.spec || effective_routes(old) != effective_routes(new)
 }
 
-/// Returns whether a route refers to a secret with users or to another service.
+/// Returns whether a route refers to a secret with users, to another service or to people.
 pub(super) fn has_references(assignment: &HttpServiceAssignment) -> bool {
     assignment.routes.iter().filter_map(|route| route.middleware.as_ref()).any(|middleware| {
         middleware.forward_auth.is_some()
+            || middleware.sign_in.is_some()
             || middleware.basic_auth.as_ref().is_some_and(|auth| !auth.secret.is_empty())
     })
 }
