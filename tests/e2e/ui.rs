@@ -3,6 +3,7 @@
 mod deployments;
 mod pages;
 mod sign_in;
+mod sites;
 mod stacks;
 
 use std::io::{BufRead, BufReader, Read, Write};

@@ -22,17 +22,35 @@ pub struct Sample {
     pub failed: f64,
 }
 
+/// The path of the requests, and an additional header.
+#[derive(Clone, Copy)]
+pub struct Target<'a> {
+    pub path: &'a str,
+    pub header: Option<&'a str>,
+}
+
+impl Target<'_> {
+    pub const ROOT: Self = Self { path: "/", header: None };
+}
+
 /// Sends requests to a port of m1 as fast as possible.
 pub fn run(
     testbed: &Testbed,
     protocol: Protocol,
     port: u16,
+    target: Target<'_>,
     proxy: ProcessTree,
     seconds: u32,
 ) -> Sample {
-    let (url, before) = (testbed::url(HOST, protocol, port), proxy.cpu_seconds());
+    // A ticket belongs to one Host header, in which browsers omit the default port.
+    let origin = testbed::url(HOST, protocol, port).replace(":443/", "/");
+    let url = format!("{}{}", origin.trim_end_matches('/'), target.path);
+    let mut request: Vec<&str> = target.header.iter().flat_map(|header| ["-H", *header]).collect();
+    request.push(&url);
+
+    let before = proxy.cpu_seconds();
     let generator = if protocol.http2 { h2load } else { wrk };
-    let [succeeded, failed, p99_micros] = generator(testbed, &url, &format!("{seconds}s"));
+    let [succeeded, failed, p99_micros] = generator(testbed, &request, &format!("{seconds}s"));
     assert!(succeeded > 0.0, "no request to {url} has succeeded in {seconds} s");
     Sample {
         per_cpu_second: succeeded / (proxy.cpu_seconds() - before),
@@ -44,20 +62,20 @@ pub fn run(
 
 /// Returns the numbers of successful and failed requests, and the 99th percentile of the latency in
 /// microseconds.
-fn wrk(testbed: &Testbed, url: &str, duration: &str) -> [f64; 3] {
+fn wrk(testbed: &Testbed, request: &[&str], duration: &str) -> [f64; 3] {
     let script = testbed.path("report.lua");
     fs::write(&script, WRK_SCRIPT).unwrap();
     let mut command = testbed.client("usr/bin/wrk");
-    command.args(["-t", "1", "-c", "64", "-d", duration, "-s", &script, url]);
+    command.args(["-t", "1", "-c", "64", "-d", duration, "-s", &script]).args(request);
     let numbers = numbers_after("result", &Outcome::run(&mut command).ok());
     [numbers[0], numbers[1], numbers[2]]
 }
 
 /// Returns the same as [`wrk`].
-fn h2load(testbed: &Testbed, url: &str, duration: &str) -> [f64; 3] {
+fn h2load(testbed: &Testbed, request: &[&str], duration: &str) -> [f64; 3] {
     let log = testbed.path("h2load.log");
     let mut command = testbed.client("usr/bin/h2load");
-    command.args(["-c", "8", "-m", "8", "-D", duration, "--log-file", &log, url]);
+    command.args(["-c", "8", "-m", "8", "-D", duration, "--log-file", &log]).args(request);
     // The line lists the total, started, done, succeeded and failed requests.
     let numbers = numbers_after("requests:", &Outcome::run(&mut command).ok());
     let latency = |line: &str| line.split('\t').nth(2)?.parse::<u32>().ok();

@@ -1,5 +1,5 @@
 //! Compares `swarmd-proxy` with Traefik, HAProxy and nginx in a lab of three nodes, and measures
-//! route changes and the start of a service at zero. Prints one tab-separated line per metric
+//! sign-in, route changes and the start of a service at zero. Prints one tab-separated line per metric
 //! (name, unit, values) for `cargo xtask bench network/ingress`. Requires root, the binaries in
 //! `SWARM_BIN_DIR`, and the nginx image archive as the first argument.
 //!
@@ -21,6 +21,7 @@ mod options;
 mod peer;
 mod process;
 mod report;
+mod sign_in;
 mod testbed;
 
 use options::{Options, Protocol};
@@ -52,6 +53,9 @@ fn main() -> std::process::ExitCode {
     }
     for protocol in Protocol::ALL.into_iter().filter(|protocol| options.includes(protocol.name)) {
         compare_throughput(&testbed, &options, protocol);
+    }
+    if options.includes("sign-in") {
+        sign_in::compare(&testbed, options.seconds);
     }
     if options.includes("route-change") {
         control::measure_route_change(&testbed.cluster);
@@ -99,9 +103,23 @@ fn compare_throughput(testbed: &Testbed, options: &Options, protocol: Protocol) 
     for round in 0..ROUNDS {
         for ((_, processes, port), (_, samples)) in proxies.iter().zip(&mut results) {
             if round == 0 {
-                load::run(testbed, protocol, *port, *processes, WARM_UP_SECONDS);
+                load::run(
+                    testbed,
+                    protocol,
+                    *port,
+                    load::Target::ROOT,
+                    *processes,
+                    WARM_UP_SECONDS,
+                );
             }
-            samples.push(load::run(testbed, protocol, *port, *processes, options.seconds));
+            samples.push(load::run(
+                testbed,
+                protocol,
+                *port,
+                load::Target::ROOT,
+                *processes,
+                options.seconds,
+            ));
         }
     }
     report::print_comparison(protocol.name, &results);

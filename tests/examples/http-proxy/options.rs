@@ -3,8 +3,8 @@
 use crate::peer::Peer;
 
 const DEFAULT_SECONDS: u32 = 5;
-const CASES: [&str; 7] =
-    ["memory", "http1", "http1-tls", "http2", "http2-tls", "route-change", "wake"];
+const CASES: [&str; 8] =
+    ["memory", "http1", "http1-tls", "http2", "http2-tls", "sign-in", "route-change", "wake"];
 
 /// Protocol between the load generator and a proxy. The backend always receives HTTP/1.1.
 #[derive(Clone, Copy)]

@@ -106,7 +106,7 @@ const CASES: &[Case] = &[
         Program::example(LAB_PACKAGE, "http-proxy")
             .with_input(Input::NginxImage)
             .with_sizes(&["1", "http1"], &[])
-            .with_tools(&["proxy-peers", "traefik"]),
+            .with_tools(&["curl", "proxy-peers", "traefik"]),
     ),
     program(
         "updates/ports",

@@ -49,6 +49,7 @@ pub const SUITES: &[Suite] = &[
     Suite { name: "docker-py", uses_seed: false, run: run_docker_py },
     Suite { name: "differential", uses_seed: false, run: run_differential },
     Suite { name: "recipes", uses_seed: false, run: run_recipes },
+    Suite { name: "sign-in", uses_seed: false, run: run_sign_in },
     Suite { name: "standby", uses_seed: false, run: run_standby },
     Suite { name: "retention", uses_seed: false, run: run_retention },
     Suite { name: "network-policy", uses_seed: true, run: run_network_policy },
@@ -167,6 +168,11 @@ fn run_differential(release: &Release, _: u64) -> Result<()> {
 
 fn run_recipes(release: &Release, _: u64) -> Result<()> {
     run_tests(release, "volumes::recipes::", &["databases", "etcd", "postgresql"])
+}
+
+fn run_sign_in(release: &Release, _: u64) -> Result<()> {
+    let tools = ["browser", "chromium", "curl", "glewlwyd", "openssl"];
+    run_tests(release, "ui::sites::with_glewlwyd", &tools)
 }
 
 fn run_standby(release: &Release, _: u64) -> Result<()> {

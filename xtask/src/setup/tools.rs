@@ -22,15 +22,16 @@ use crate::workspace;
 
 /// Tools that `cargo xtask verify` must not depend on, and that `cargo xtask setup` leaves out.
 /// Docker Engine 28 is only in Debian testing, which will drop it. The databases take minutes to
-/// test, three tools serve the package repositories, Wine needs a cross-compiled client, and the
-/// others serve comparisons.
-pub const QUALIFICATION_ONLY: [&str; 10] = [
+/// test, three tools serve the package repositories, Wine needs a cross-compiled client, Glewlwyd
+/// is a second identity provider, and the others serve comparisons.
+pub const QUALIFICATION_ONLY: [&str; 11] = [
     "apt-ftparchive",
     "createrepo_c",
     "databases",
     "dnf",
     "docker-engine",
     "etcd",
+    "glewlwyd",
     "keepalived",
     "proxy-peers",
     "rsync",
@@ -137,11 +138,22 @@ const TOOLS: &[Tool] = &[
         &[Debian("forky", &["docker.io=28.5.2+*"]), Debian("bookworm", &["containerd", "runc"])],
     ),
     tree("etcd", &[Debian("bookworm", &["etcd-server", "etcd-client"])]),
+    tree("glewlwyd", &[Debian("bookworm", GLEWLWYD_PACKAGES)]),
     files("grype", &[Conda(&["grype=0.110.0=0"])], &[("bin/grype", "grype")]),
     tree("keepalived", &[Debian("bookworm", KEEPALIVED_PACKAGES)]),
     tree("knot", &[Debian("bookworm", KNOT_PACKAGES)]),
     files("lychee", &[Conda(&["lychee=0.23.0=0"])], &[("bin/lychee", "lychee")]),
     files("mdbook", &[Conda(&["mdbook=0.5.2=0"])], &[("bin/mdbook", "mdbook")]),
+    tree(
+        "node-oidc-provider",
+        &[
+            Conda(NODE_PACKAGES),
+            Npm {
+                manifest: include_str!("locks/node-oidc-provider/package.json"),
+                lock: include_str!("locks/node-oidc-provider/package-lock.json"),
+            },
+        ],
+    ),
     tree(
         "oci-schema",
         &[
@@ -225,6 +237,27 @@ const NODE_PACKAGES: &[&str] = &[
     "libzlib=1.3.2=3",
     "openssl=3.6.5=0",
     "zstd=1.5.7=7",
+];
+
+/// The identity provider Glewlwyd, with the libraries that a minimal system lacks.
+const GLEWLWYD_PACKAGES: &[&str] = &[
+    "glewlwyd",
+    "glewlwyd-common",
+    "libcbor0.8",
+    "libconfig9",
+    "libcurl3-gnutls",
+    "libhoel1.4",
+    "libiddawc1.1",
+    "libjansson4",
+    "libmariadb3",
+    "libmicrohttpd12",
+    "liboath0",
+    "liborcania2.3",
+    "libpq5",
+    "librhonabwy1.1",
+    "libsqlite3-0",
+    "libulfius2.7",
+    "libyder2.0",
 ];
 
 /// keepalived, and those of its libraries that a minimal system lacks.

@@ -466,3 +466,27 @@ async fn restricted_stack_cannot_route_the_host_of_the_web_ui() {
     }
     assert_eq!(create(&root, routed("docs", &["ui.ops.test"])).await, "");
 }
+
+#[tokio::test]
+async fn new_sign_in_needs_the_web_ui_and_an_existing_one_is_reported() {
+    let context = test_context().await;
+    let set_ui_port = async |ui_port: u32| {
+        let mut cluster = context.store.view().cluster().unwrap().clone();
+        let access = RemoteAccess { ui_host: "ui.test".into(), ui_port, ..Default::default() };
+        cluster.spec.get_or_insert_default().remote_access = Some(access);
+        context.store.transact(UnixTime::EPOCH, |tx| tx.update(cluster.clone())).await.unwrap();
+    };
+    let site = |option: &str| routed("web", &[&format!("a.test,{option}")]);
+    assert_contains(&create(&context, site("sign-in=true")).await, "swarmctl ui enable");
+
+    set_ui_port(8443).await;
+    assert_contains(&create(&context, site("sign-in-group=staff")).await, "swarmctl sso set");
+    assert_eq!(create(&context, site("sign-in=true")).await, "");
+
+    set_ui_port(0).await;
+    let change =
+        update_request(&stored::<Service>(&context, "web"), site("sign-in=true,compress=true"));
+    service::update(&context, change).await.unwrap();
+    let listed = route_status::list(&context, ListRoutesRequest::default()).await.unwrap();
+    assert_eq!(listed.routes[0].state(), RouteState::Disabled);
+}

@@ -151,3 +151,18 @@ fn every_rpc_has_rule_and_mutations_are_audited() {
         assert!(is_plausible, "{path} is not audited, but is declared as {effect:?}");
     }
 }
+
+#[tokio::test]
+async fn visitor_is_not_a_viewer() {
+    for visitor in [false, true] {
+        let store = store().await;
+        let user = ApiClient { id: "u1".into(), visitor, ..ApiClient::default() };
+        let mut cluster = store.view().cluster().unwrap().clone();
+        cluster.cluster_version = swarm_api::version::MinorVersion::of_binary().to_string();
+        store.transact(UnixTime::EPOCH, |tx| tx.update(cluster.clone())).await.unwrap();
+        store.transact(UnixTime::EPOCH, |tx| tx.put_client(user.clone())).await.unwrap();
+
+        let result = find_client(&store.view(), "u1");
+        assert_eq!(result.is_err(), visitor, "{result:?}");
+    }
+}
