@@ -303,6 +303,7 @@ fn network_pages() {
 #[ignore = "needs root, docker"]
 fn client_and_access_pages() {
     let cluster = Cluster::with_busybox(1, 1);
+    run("docs/how-to/reboot.md", &cluster);
     let docker_api = Page::open("docs/how-to/docker-api.md");
     docker_api.add_tool("docker");
     docker_api.run(&cluster);

@@ -58,7 +58,7 @@ impl LocalMachine {
         let read = |name: &str| fs::read(state_dir.join(name)).unwrap_or_default();
         Ok(Self {
             state_dir: state_dir.to_owned(),
-            boot_id: load_boot_id(&run_dir.join(BOOT_ID_FILE))?,
+            boot_id: load_boot_id(run_dir)?,
             stamp: watch::Sender::new(decode_stamp(&read(STAMP_FILE)).unwrap_or(0)),
             is_clone: AtomicBool::new(state_dir.join(CLONE_FILE).exists()),
             seen_version: watch::Sender::new(decode_version(&read(VERSION_FILE))),
@@ -206,7 +206,8 @@ fn may_have_written(stamped: &[Arc<Task>], tasks: &[Arc<Task>]) -> bool {
 
 /// Reads the boot ID, or creates it after a boot. The kernel's ID is not used, because containers
 /// that act as hosts share it.
-fn load_boot_id(path: &Path) -> io::Result<String> {
+pub fn load_boot_id(run_dir: &Path) -> io::Result<String> {
+    let path = &run_dir.join(BOOT_ID_FILE);
     if let Ok(id) = fs::read_to_string(path)
         && id.len() == swarm_api::id::ID_LEN
     {

@@ -45,6 +45,7 @@ pub mod observation;
 pub mod one_off;
 pub mod privileges;
 pub mod readiness;
+pub mod reboot;
 pub mod replica_data;
 pub mod restart_deadline;
 pub mod runtime;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::generated::{
     Backup, BackupConsistency, CopyRef, InventoryStatus, LastRefresh, Node, NodeAvailability,
-    RecentNode, RecentNodes, RetainedCopy, Volume, VolumeAssignment, VolumeBinding,
+    NodeSpec, RecentNode, RecentNodes, RetainedCopy, Volume, VolumeAssignment, VolumeBinding,
     VolumeCondition, VolumeOperation, VolumeOperationKind, VolumePhase, VolumeStage,
 };
 use crate::id::Id;
@@ -29,6 +29,18 @@ pub const UNCONFIRMED_RECOVERY_LABEL: &str = "swarm.unconfirmed-recovery";
 /// Label that the leader sets on a manager if a node has seen changes that the managers have lost.
 /// Its value is the name of that node. Outdated copies do not expire until an admin removes it.
 pub const CLUSTER_REVERTED_LABEL: &str = "swarm.cluster-reverted";
+
+impl NodeSpec {
+    /// Sets whether a drain of the node is for maintenance.
+    pub fn set_maintenance(&mut self, is_maintenance: bool) {
+        let labels = &mut self.annotations.get_or_insert_default().labels;
+        if is_maintenance {
+            labels.insert(MAINTENANCE_LABEL.to_owned(), "true".to_owned());
+        } else {
+            labels.remove(MAINTENANCE_LABEL);
+        }
+    }
+}
 
 impl Node {
     /// Returns the value of [`CLUSTER_REVERTED_LABEL`].

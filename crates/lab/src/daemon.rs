@@ -125,10 +125,7 @@ pub(crate) fn start(
     remove_if_exists(&pid_file)?;
     remove_if_exists(&layout.socket_path(name))?;
 
-    let program = match &record.archive {
-        Some(archive) => install(archive, &layout.install_root(name))?,
-        None => record.swarmd.clone(),
-    };
+    let program = program(layout, record, name)?;
 
     let log_path = layout.log_path(name);
     let log = open_log(&log_path)?;
@@ -161,6 +158,18 @@ pub(crate) fn start(
         pid.is_some()
     });
     pid.ok_or_else(|| exit_error(layout, name))
+}
+
+/// Returns the path of the host's daemon, which is installed first if the lab has an archive.
+pub(crate) fn program(
+    layout: &Layout,
+    record: &LabRecord,
+    host: &str,
+) -> Result<PathBuf, LabError> {
+    match &record.archive {
+        Some(archive) => install(archive, &layout.install_root(host)),
+        None => Ok(record.swarmd.clone()),
+    }
 }
 
 /// Installs `archive` below `root` unless a version is there already, and returns the daemon's

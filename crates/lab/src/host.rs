@@ -78,7 +78,7 @@ pub(crate) fn write_files(
             fs::write(&path, contents).map_err(LabError::with_path("write", &path))?;
         }
     }
-    Ok(())
+    crate::reboot::write_command(layout, name)
 }
 
 /// Generates an `/etc/hosts` file with an entry for every host.
@@ -172,6 +172,8 @@ pub(crate) fn nsenter_command(layout: &Layout, host: &str) -> Command {
     // theirs. `cluster recover` would otherwise replace the machine's state.
     command.env("SWARMD_CONFIG", layout.config_path(host));
     command.env("SWARMD_STATE_DIR", layout.state_dir(host));
+    // Unlike a flag, the variable also works with older daemons. It overrides the configuration file.
+    command.env("SWARMD_REBOOT_COMMAND", layout.reboot_command(host));
     command
 }
 

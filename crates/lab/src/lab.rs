@@ -187,6 +187,7 @@ impl Lab {
         network::wait_forwarding(&self.layout)?;
         network::reserve_neighbors(&self.layout, &self.record)?;
         self.refresh_link_faults()?;
+        crate::reboot::start_helper(&self.layout, &self.record)?;
 
         for host in &self.record.hosts {
             let pid = self.start_locked(host)?;

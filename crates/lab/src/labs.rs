@@ -43,7 +43,7 @@ pub struct LabOptions {
     pub archive: Option<PathBuf>,
     /// Additional daemon arguments, appended to the arguments set by the lab.
     pub arguments: Vec<String>,
-    /// Absolute path to the `swarmctl` binary, which delays packets for the `delay` fault.
+    /// Absolute path to the `swarmctl` binary, which reboots hosts and delays packets.
     pub swarmctl: PathBuf,
     /// The hosts that are not directly on the lab subnet with only an IPv4 address.
     pub sites: Vec<Site>,

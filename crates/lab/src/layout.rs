@@ -136,6 +136,11 @@ impl Layout {
         self.host_dir(host).join("swarmd.pid")
     }
 
+    /// Returns the program that the daemon runs to reboot its host.
+    pub(crate) fn reboot_command(&self, host: &str) -> PathBuf {
+        self.host_dir(host).join("reboot")
+    }
+
     /// Returns the daemon's configuration file.
     pub(crate) fn config_path(&self, host: &str) -> PathBuf {
         self.etc_dir(host).join("config.toml")

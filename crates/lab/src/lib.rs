@@ -58,6 +58,8 @@ mod network;
 #[cfg(target_os = "linux")]
 mod process;
 mod progress;
+#[cfg(target_os = "linux")]
+mod reboot;
 mod record;
 #[cfg(target_os = "linux")]
 mod removal;

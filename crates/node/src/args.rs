@@ -122,6 +122,10 @@ pub struct Args {
     #[arg(long, env = "SWARMD_DOCKERD_SOCKET", value_name = "PATH")]
     #[arg(default_value = "/run/docker.sock")]
     pub dockerd_socket: PathBuf,
+    /// Program that starts a reboot of this host for 'swarmctl cluster reboot', and then exits
+    /// (default: systemctl reboot, if the daemon runs as swarmd.service)
+    #[arg(long, env = "SWARMD_REBOOT_COMMAND", value_name = "PATH")]
+    pub reboot_command: Option<PathBuf>,
     /// Report experimental mode to Docker clients, without which the Docker CLI does not offer
     /// 'build --squash'
     #[arg(long, num_args = 0..=1, require_equals = true, default_value = "false")]

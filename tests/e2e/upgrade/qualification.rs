@@ -1,5 +1,7 @@
 //! The slow scenarios, which `cargo xtask qualify upgrade` runs.
 
+mod reboot;
+
 use std::time::Duration;
 
 use support::{eventually, eventually_within, under_route_load};

@@ -191,7 +191,7 @@ fn run_network_policy(release: &Release, seed: u64) -> Result<()> {
 }
 
 fn run_upgrade(release: &Release, _: u64) -> Result<()> {
-    run_tests(release, "upgrade::", &[])
+    run_tests(release, "upgrade::", &["postgresql"])
 }
 
 fn run_last_release(release: &Release, _: u64) -> Result<()> {

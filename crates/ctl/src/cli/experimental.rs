@@ -10,6 +10,7 @@ const COMMANDS: &[&str] = &[
     "backup-target",
     "certificate",
     "client",
+    "cluster reboot",
     "cluster recover",
     "cluster set-managers",
     "cluster snapshot",

@@ -13,6 +13,7 @@ mod leave;
 mod log_flags;
 mod port_note;
 mod rebalance;
+mod reboot;
 mod recover;
 mod remote_flags;
 mod set_managers;
@@ -87,6 +88,8 @@ pub enum ClusterGroupCommand {
     Snapshot(snapshot::SnapshotCommand),
     /// Upgrade all nodes to a signed release, without restarting tasks
     Upgrade(upgrade::UpgradeFlags),
+    /// Reboot the hosts one at a time, and wait for their services in between
+    Reboot(reboot::RebootFlags),
     /// Recover a cluster offline from a snapshot or a manager's state directory
     Recover(recover::RecoverFlags),
     /// Set the manager addresses of this node after all managers have moved
@@ -107,6 +110,7 @@ impl ClusterGroupCommand {
             Self::SetManagers(flags) => flags.run(&Client::connect(target).await?).await,
             Self::Snapshot(command) => command.run(target).await,
             Self::Upgrade(flags) => flags.run(&Client::connect(target).await?).await,
+            Self::Reboot(flags) => flags.run(&Client::connect(target).await?).await,
             Self::Recover(flags) => flags.run(),
         }
     }

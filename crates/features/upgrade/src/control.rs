@@ -1,4 +1,5 @@
 //! The handlers of the `Upgrades` service. They only record an upgrade; `controller` runs it.
+//! Those of reboots are in `reboot`.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -19,10 +20,8 @@ use swarm_rpc::{
 };
 
 use crate::plan::{self, Member, PlanError};
-use crate::{remote, transfer};
-
-/// Number of nodes that are checked at the same time.
-const CONCURRENCY: usize = 32;
+use crate::remote::CONCURRENCY;
+use crate::{reboot, remote, transfer};
 
 pub(crate) struct UpgradeService {
     pub context: ControlContext,
@@ -46,6 +45,13 @@ swarm_control::control_service! {
     rollback_upgrade(RollbackUpgradeRequest) -> RollbackUpgradeResponse = rollback,
         audit |_, _| "cluster".into();
     finalize_upgrade(FinalizeUpgradeRequest) -> FinalizeUpgradeResponse = finalize,
+        audit |_, _| "cluster".into();
+
+    get_reboot(GetRebootRequest) -> RebootStatus = reboot::get;
+    check_reboot(RebootRequest) -> RebootStatus = reboot::check;
+    start_reboot(RebootRequest) -> RebootStatus = reboot::start,
+        audit |_, _| "cluster".into();
+    cancel_reboot(CancelRebootRequest) -> CancelRebootResponse = reboot::cancel,
         audit |_, _| "cluster".into();
 }
 

@@ -25,6 +25,7 @@ use tonic::transport::Channel;
 
 use crate::control::stored_upgrade;
 use crate::plan::{self, Circumstances, Member, Step};
+use crate::stopwatch::Stopwatch;
 use crate::{health, remote};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -49,8 +50,7 @@ enum Progress {
 pub(crate) struct Rollout {
     context: ControlContext,
     replica: Replica,
-    /// The stored upgrade, and the time at which this leader first saw it in that state.
-    last_change: Mutex<(ClusterUpgrade, Instant)>,
+    last_change: Stopwatch<ClusterUpgrade>,
     /// For each attempt: whether its node is healthy, and since when.
     health: Mutex<BTreeMap<String, (bool, Instant)>>,
     /// See [`Circumstances::skipped`].
@@ -90,7 +90,8 @@ impl Controller for Rollout {
         let stalled_for = self.time_since_change(&upgrade);
         let updated = if upgrade.installs.is_empty() {
             let skipped = self.skipped.lock().clone();
-            let failed_over = plan::failed_over_volumes(view.all(), &upgrade);
+            let started_at = upgrade.started_at.map(UnixTime::from);
+            let failed_over = plan::failed_over_volumes(view.all(), started_at);
             let circumstances = Circumstances { stalled_for, skipped, failed_over };
             self.take_step(&upgrade, plan::next_step(&upgrade, &members, &circumstances)).await?
         } else if stalled_for < LEASE_RENEWAL_TIME && has_singletons(&view) {
@@ -118,20 +119,16 @@ fn has_volume_on_down_node(view: &View) -> bool {
 
 impl Rollout {
     pub fn new(context: ControlContext, replica: Replica) -> Self {
-        let last_change = Mutex::new((ClusterUpgrade::default(), Instant::now()));
+        let last_change = Stopwatch::new();
         Self { context, replica, last_change, health: Mutex::default(), skipped: Mutex::default() }
     }
 
     /// Returns the time for which `upgrade` has been unchanged, and forgets any previous one.
     fn time_since_change(&self, upgrade: &ClusterUpgrade) -> Duration {
-        let mut last_change = self.last_change.lock();
-        if last_change.0.id != upgrade.id {
+        if self.last_change.value().is_some_and(|previous| previous.id != upgrade.id) {
             self.skipped.lock().clear();
         }
-        if last_change.0 != *upgrade {
-            *last_change = (upgrade.clone(), Instant::now());
-        }
-        last_change.1.elapsed()
+        self.last_change.observe(upgrade)
     }
 
     /// Removes the restart deadline of an upgrade that has ended, once the monotonic clock shows

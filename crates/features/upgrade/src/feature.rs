@@ -13,9 +13,10 @@ use swarm_rpc::upgrades_server::UpgradesServer;
 use crate::control::{SnapshotTarget, UpgradeService};
 use crate::controller::Rollout;
 use crate::distribution::DistributionService;
-use crate::problems::{FailedUpgrade, PendingFinalization};
+use crate::problems::{FailedReboot, FailedUpgrade, PendingFinalization};
+use crate::reboot::RollingReboot;
 
-/// Upgrades, rollbacks and the finalization of the cluster version.
+/// Upgrades, rollbacks, the finalization of the cluster version, and rolling reboots.
 pub struct Upgrade {
     replica: Replica,
     node_id: String,
@@ -43,6 +44,7 @@ impl Feature for Upgrade {
     fn add_problem_checks(&self, _: &ControlContext, checks: &mut Checks<View>) {
         checks.add(FailedUpgrade);
         checks.add(PendingFinalization);
+        checks.add(FailedReboot);
     }
 
     fn add_services(&self, core: &Core, services: &mut Services) {
@@ -63,5 +65,6 @@ impl Feature for Upgrade {
 
     fn add_leader_controllers(&self, core: &Core, _: &Term, controllers: &mut Controllers) {
         controllers.add(Rollout::new(core.context.clone(), self.replica.clone()));
+        controllers.add(RollingReboot::new(core.context.clone()));
     }
 }

@@ -7,6 +7,7 @@
 //! - `admission`: the versions that a manager may request.
 //! - `installation`: the package formats. `daemon`: restarts, with or without systemd.
 //! - `command`: runs the programs that those two need.
+//! - `host`: reboots the host, for `cluster reboot`.
 //! - `self_test`: checks of the new version's helper processes.
 //! - `unlock_key`: lets the new daemon of a manager with autolock unlock itself.
 //!
@@ -16,6 +17,7 @@ mod admission;
 mod command;
 mod daemon;
 mod error;
+mod host;
 mod installation;
 mod installer;
 mod self_test;
@@ -24,6 +26,7 @@ mod store;
 mod unlock_key;
 
 pub use error::NodeError;
+pub use host::HostControl;
 pub use installer::run_installer;
 pub use service::server;
 pub use unlock_key::{UnlockKeyHandover, inherited_unlock_key};

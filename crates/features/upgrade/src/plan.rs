@@ -14,8 +14,8 @@ use swarm_api::object::Stored;
 use swarm_api::time::UnixTime;
 use swarm_api::version::{InvalidVersion, MinorVersion, VersionError};
 use swarm_api::{
-    Cluster, ClusterUpgrade, ManagerStatus, Node, NodeInstall, NodeRole, Reachability,
-    UpgradeState, Volume, VolumeOperationKind, VolumePhase,
+    Cluster, ClusterReboot, ClusterUpgrade, ManagerStatus, Node, NodeInstall, NodeRole,
+    Reachability, UpgradeState, Volume, VolumeOperationKind, VolumePhase,
 };
 use swarm_raft_store::View;
 use swarm_release::Version;
@@ -85,11 +85,13 @@ pub(crate) fn members(view: &View, managers: &BTreeMap<IdBuf<Node>, ManagerStatu
     members
 }
 
-/// The reason why an upgrade or a rollback cannot start.
+/// The reason why an upgrade, a rollback or a reboot cannot start.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum PlanError {
     #[error("the change to {0} is still running: see 'swarmctl cluster upgrade status'")]
     Running(String),
+    #[error("a reboot is still running: see 'swarmctl cluster reboot status'")]
+    Rebooting,
     #[error("not all nodes are ready and reachable ({0}): repair or remove them first")]
     Unhealthy(String),
     #[error("all nodes already run {0}")]
@@ -118,8 +120,21 @@ pub(crate) fn check_removable(upgrade: &ClusterUpgrade) -> Result<(), PlanError>
     if upgrade.restart_deadline.is_some() { Err(PlanError::LeasesExtended) } else { Ok(()) }
 }
 
-/// Fails if an upgrade or a rollback is running.
+fn check_not_rebooting(cluster: &Cluster) -> Result<(), PlanError> {
+    let is_rebooting = cluster.reboot.as_ref().is_some_and(ClusterReboot::is_running);
+    if is_rebooting { Err(PlanError::Rebooting) } else { Ok(()) }
+}
+
+/// Fails unless all `members` are healthy, and have reported their version.
+pub(crate) fn check_healthy(members: &[Member]) -> Result<(), PlanError> {
+    let unhealthy = members.iter().filter(|member| !member.is_healthy || member.version.is_none());
+    let unhealthy: Vec<&Member> = unhealthy.collect();
+    if unhealthy.is_empty() { Ok(()) } else { Err(PlanError::Unhealthy(list_names(&unhealthy))) }
+}
+
+/// Fails if an upgrade, a rollback or a reboot is running.
 pub(crate) fn check_idle(cluster: &Cluster) -> Result<(), PlanError> {
+    check_not_rebooting(cluster)?;
     match &cluster.upgrade {
         Some(upgrade) if upgrade.state() == UpgradeState::Running => {
             Err(PlanError::Running(upgrade.to_version.clone()))
@@ -135,12 +150,7 @@ pub(crate) fn check_upgrade(
     to: &Version,
 ) -> Result<Version, PlanError> {
     check_idle(cluster)?;
-
-    let unhealthy = members.iter().filter(|member| !member.is_healthy || member.version.is_none());
-    let unhealthy: Vec<&Member> = unhealthy.collect();
-    if !unhealthy.is_empty() {
-        return Err(PlanError::Unhealthy(list_names(&unhealthy)));
-    }
+    check_healthy(members)?;
 
     // Nodes that already run the release remain from an upgrade that has stopped.
     let mut others: BTreeSet<&Version> = members.iter().flat_map(|m| &m.version).collect();
@@ -162,6 +172,7 @@ pub(crate) fn check_upgrade(
 ///
 /// It does not require healthy nodes, because the new version may be why they are unhealthy.
 pub(crate) fn rollback(cluster: &Cluster, id: String) -> Result<ClusterUpgrade, PlanError> {
+    check_not_rebooting(cluster)?;
     let mut rollback = cluster.upgrade.clone().ok_or(PlanError::NoUpgrade)?;
     if rollback.state() == UpgradeState::Finalized {
         return Err(PlanError::Finalized(rollback.to_version));
@@ -235,12 +246,12 @@ pub(crate) struct Circumstances {
     pub failed_over: Vec<String>,
 }
 
-/// Returns the names of the volumes that have failed over since the upgrade started.
+/// Returns the names of the volumes that have failed over since `started_at`.
 pub(crate) fn failed_over_volumes<'v>(
     volumes: impl Iterator<Item = &'v Volume>,
-    upgrade: &ClusterUpgrade,
+    started_at: Option<UnixTime>,
 ) -> Vec<String> {
-    let started_at = upgrade.started_at.map_or(UnixTime::MAX, UnixTime::from);
+    let started_at = started_at.unwrap_or(UnixTime::MAX);
 
     let mut names = Vec::new();
     for volume in volumes {

@@ -1,4 +1,4 @@
-//! Reports an upgrade or a rollback that has stopped, and an upgrade that was not finalized.
+//! Reports an upgrade, a rollback or a reboot that has stopped, and an upgrade that was not finalized.
 
 use swarm_api::UpgradeState;
 use swarm_api::time::UnixTime;
@@ -8,6 +8,7 @@ use swarm_problem::{Check, Kind, Object, Report, Severity};
 use swarm_raft_store::View;
 
 use crate::control::stored_upgrade;
+use crate::reboot::stored_reboot;
 
 const UPGRADE_FAILED: Kind =
     Kind::new("upgrade-failed", Severity::Warning, "An upgrade or its rollback has stopped.");
@@ -54,5 +55,26 @@ impl Check<View> for PendingFinalization {
             format!("all nodes run {}, but the cluster version is {}", change.to, change.from);
         let remedy = "run 'swarmctl cluster upgrade finalize' when you no longer need a rollback";
         report.add(&UPGRADE_NOT_FINALIZED, Object::only("upgrade"), cause, remedy);
+    }
+}
+
+const REBOOT_FAILED: Kind =
+    Kind::new("reboot-failed", Severity::Warning, "A rolling reboot has stopped.");
+
+pub(crate) struct FailedReboot;
+
+impl Check<View> for FailedReboot {
+    fn kinds(&self) -> &'static [Kind] {
+        &[REBOOT_FAILED]
+    }
+
+    fn check(&self, view: &View, _now: UnixTime, report: &mut Report) {
+        let reboot = stored_reboot(view).filter(|reboot| reboot.state() == UpgradeState::Failed);
+        let Some(reboot) = reboot else { return };
+
+        let remedy = "resolve the cause and reboot the nodes that 'swarmctl cluster reboot status' \
+                      lists as waiting, or run 'swarmctl cluster reboot cancel'";
+        let cause = format!("it has stopped: {}", reboot.error);
+        report.add(&REBOOT_FAILED, Object::only("reboot"), cause, remedy).since(reboot.ended_at);
     }
 }

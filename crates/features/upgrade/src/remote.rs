@@ -11,8 +11,9 @@ use swarm_api::object::Stored;
 use swarm_api::{Network, Node, sanitize};
 use swarm_control::ControlContext;
 use swarm_raft_store::View;
-use swarm_rpc::ProbeNetworkRequest;
+use swarm_rpc::node_upgrade_client::NodeUpgradeClient;
 use swarm_rpc::peer_client::PeerClient;
+use swarm_rpc::{GetHostBootRequest, HostBoot, ProbeNetworkRequest};
 use tonic::Code;
 use tonic::transport::Channel;
 
@@ -21,6 +22,10 @@ use crate::plan::{Member, abbreviate};
 
 /// Timeout for a call without bulk data. The node may have to compute checksums.
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(30);
+/// Number of nodes that are checked at the same time.
+pub(crate) const CONCURRENCY: usize = 32;
+/// Maximum length of the ID of a boot, which is stored.
+const MAX_BOOT_ID_LEN: usize = 128;
 /// Maximum number of networks that one check of a node probes.
 const MAX_PROBED_NETWORKS: usize = 8;
 
@@ -45,6 +50,16 @@ pub(crate) fn sanitized(text: &str) -> String {
 pub(crate) fn describe(error: &PeerCallError) -> String {
     let message = sanitized(&error.to_string());
     if is_rejection(error) { message } else { format!("the node is unreachable: {message}") }
+}
+
+/// Asks `node` about the boot of its host.
+pub(crate) async fn host_boot(context: &ControlContext, node: &Node) -> Result<HostBoot, String> {
+    let mut client = NodeUpgradeClient::new(channel(context, node)?);
+    let call = call_peer(CALL_TIMEOUT, client.get_host_boot(GetHostBootRequest {}));
+    let boot = call.await.map_err(|error| describe(&error))?;
+
+    let is_valid = (1..=MAX_BOOT_ID_LEN).contains(&boot.boot_id.len());
+    if is_valid { Ok(boot) } else { Err("the node has reported an invalid boot ID".into()) }
 }
 
 /// Runs one call for each of the `nodes`, at most `concurrency` at a time. Fails with the errors of

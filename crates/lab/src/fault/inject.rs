@@ -277,7 +277,7 @@ impl Lab {
             .ok_or_else(|| LabError::Invalid(format!("swarmd is not running on host {host}")))
     }
 
-    fn boot_ready(&self, host: &str) -> Result<(), LabError> {
+    pub(crate) fn boot_ready(&self, host: &str) -> Result<(), LabError> {
         self.boot(host)?;
         self.wait_ready(host, READY_TIMEOUT)
     }

@@ -62,6 +62,7 @@ pub mod write;
 
 pub use context::ControlContext;
 pub use sops::backend::{AgeKeyPair, EncryptedFile, Sops, SopsError};
+pub use status::task_counts;
 
 /// Implementation of the core's gRPC services of the control API.
 pub struct Control {

@@ -165,7 +165,7 @@ pub(crate) fn is_slot_starting(view: &View, service: &Service, tasks: &[&Task]) 
 
 /// Counts a service's tasks. A task is running if its desired and actual states are running and its
 /// node is not down. Only tasks of a job's latest run count as completed.
-pub(crate) fn task_counts(view: &View, service: &Service) -> ServiceCounts {
+pub fn task_counts(view: &View, service: &Service) -> ServiceCounts {
     let running = view.task_summary(service.id()).running;
     let mut counts = ServiceCounts { running, ..ServiceCounts::default() };
 

@@ -248,6 +248,10 @@ impl Member {
                 agent.session(),
                 host.engine.clone(),
                 self.net().clone(),
+                swarm_upgrade::node::HostControl::new(
+                    host.args.run_dir.clone(),
+                    host.args.reboot_command.clone(),
+                ),
             ))
             .add_service(VolumeDataServer::new(agent.volumes().service()));
 

@@ -3,6 +3,7 @@
 
 mod fault;
 mod network;
+mod reboot;
 mod up;
 
 use std::process::Command;
@@ -29,6 +30,8 @@ pub enum NamespaceCommand {
     Partition(network::PartitionFlags),
     /// Change the address of a host while its daemon runs
     Renumber(network::RenumberFlags),
+    /// Shut hosts down cleanly and boot them again, without affecting this machine
+    Reboot(reboot::RebootFlags),
     /// Inject a fault, which lasts until 'lab heal'
     #[command(after_help = fault::catalog())]
     Fault(fault::FaultFlags),
@@ -47,6 +50,7 @@ impl NamespaceCommand {
             Self::Heal(flags) => flags.run().await,
             Self::Partition(flags) => flags.run().await,
             Self::Renumber(flags) => flags.run().await,
+            Self::Reboot(flags) => flags.run().await,
             Self::Fault(flags) => flags.run().await,
             Self::Snapshot(flags) => flags.run().await,
             Self::DelayPackets(flags) => flags.run().await,

@@ -5,7 +5,6 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use clap::Args;
 use swarm_api::constraint::LABEL_PREFIXES;
-use swarm_api::volume::MAINTENANCE_LABEL;
 use swarm_api::{NodeAvailability, NodeRole, NodeSpec};
 
 use super::{drain, update_spec};
@@ -80,15 +79,10 @@ impl UpdateFlags {
         }
         if let Some(availability) = self.availability {
             spec.availability = NodeAvailability::from(availability).into();
+            spec.set_maintenance(self.maintenance);
         }
 
         let node_labels = &mut spec.annotations.get_or_insert_default().labels;
-        if self.maintenance {
-            node_labels.insert(MAINTENANCE_LABEL.to_owned(), "true".to_owned());
-        } else if self.availability.is_some() {
-            node_labels.remove(MAINTENANCE_LABEL);
-        }
-
         for key in &self.label_rm {
             if node_labels.remove(key).is_none() {
                 bail!("key {key} doesn't exist in node's labels");

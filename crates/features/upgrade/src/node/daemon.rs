@@ -18,7 +18,7 @@ use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use super::store::Store;
 use super::{NodeError, command};
 
-const DAEMON_UNIT: &str = "swarmd.service";
+pub(super) const DAEMON_UNIT: &str = "swarmd.service";
 const INSTALLER_UNIT: &str = "swarmd-installer.service";
 const INSTALLER_UNIT_PATH: &str = "/etc/systemd/system/swarmd-installer.service";
 /// The hidden subcommand of `swarmd` that calls [`super::run_installer`].
@@ -28,11 +28,11 @@ const FORCE_NEW_CLUSTER: &str = "--force-new-cluster";
 /// Time between SIGTERM and SIGKILL, as in the daemon's unit.
 const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 
-fn has_systemd() -> bool {
+pub(super) fn has_systemd() -> bool {
     Path::new("/run/systemd/system").exists()
 }
 
-fn systemctl(args: &[&str]) -> Result<String, NodeError> {
+pub(super) fn systemctl(args: &[&str]) -> Result<String, NodeError> {
     command::run(Command::new("systemctl").args(args))
 }
 

@@ -1,4 +1,4 @@
-//! Reasons why a node does not install a release.
+//! Reasons why a node does not install a release, or does not reboot.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -41,6 +41,12 @@ pub enum NodeError {
     /// The scripts of a package would start a second daemon.
     #[error("the host runs systemd, but the daemon is not swarmd.service: upgrade it manually")]
     NotTheService,
+    /// The init system that the daemon would reach may be that of another host.
+    #[error(
+        "the daemon does not run as swarmd.service of its host's systemd: set reboot-command in its \
+         configuration, or reboot the host manually"
+    )]
+    NotTheHostService,
     /// The unlock key cannot be passed to the next daemon in memory.
     #[error("autolock needs {} to be on a tmpfs: change --run-dir, or upgrade the node manually", .0.display())]
     RunDirOnDisk(PathBuf),

@@ -14,8 +14,9 @@ use swarm_overlay_net::NodeNet;
 use swarm_release::{Artifact, Manifest, ReleaseError, SignedManifest, Version};
 use swarm_rpc::node_upgrade_server::{NodeUpgrade, NodeUpgradeServer};
 use swarm_rpc::{
-    CheckReleaseResponse, CheckUpgradeRequest, ConcludeInstallResponse, InstallJob, InstallPhase,
-    InstallReleaseRequest, InstallReleaseResponse, InstallVerdict, MissingPackage, PackageChunk,
+    CheckReleaseResponse, CheckUpgradeRequest, ConcludeInstallResponse, GetHostBootRequest,
+    HostBoot, InstallJob, InstallPhase, InstallReleaseRequest, InstallReleaseResponse,
+    InstallVerdict, MissingPackage, PackageChunk, RebootHostRequest, RebootHostResponse,
     StorePackageResponse,
 };
 use tokio::sync::{Mutex, OwnedMutexGuard, watch};
@@ -25,7 +26,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::installation::Installation;
 use super::self_test::SelfTest;
 use super::store::{Store, is_finished};
-use super::{NodeError, UnlockKeyHandover, admission, daemon};
+use super::{HostControl, NodeError, UnlockKeyHandover, admission, daemon};
 use crate::transfer;
 
 /// Subdirectory of the state directory. It outlasts a membership, as the installation does.
@@ -41,6 +42,7 @@ pub struct NodeUpgradeService {
     local: Arc<Mutex<Local>>,
     session: watch::Receiver<SessionState>,
     self_test: SelfTest,
+    host: Arc<Mutex<HostControl>>,
 }
 
 /// Returns the service of a node that keeps its packages below `state_dir`, and resumes a job that a reboot
@@ -51,6 +53,7 @@ pub fn server(
     session: watch::Receiver<SessionState>,
     engine: Engine,
     net: NodeNet,
+    host: HostControl,
 ) -> NodeUpgradeServer<NodeUpgradeService> {
     let dir = state_dir.join(DIR);
     let store = Store { dir: std::path::absolute(&dir).unwrap_or(dir) };
@@ -66,7 +69,8 @@ pub fn server(
     tokio::spawn(remove_key_after_job(Arc::downgrade(&local)));
 
     let self_test = SelfTest::new(engine, net);
-    NodeUpgradeServer::new(NodeUpgradeService { local, session, self_test })
+    let host = Arc::new(Mutex::new(host));
+    NodeUpgradeServer::new(NodeUpgradeService { local, session, self_test, host })
 }
 
 /// Removes the unlock key if a job ends and no leader asks for its result, as after the loss of the
@@ -116,11 +120,21 @@ async fn blocking<T: Send + 'static>(
 impl NodeUpgradeService {
     /// Returns the message of a request from a manager.
     fn authorize<T>(&self, request: Request<T>) -> Result<T, Status> {
-        self.session.borrow().authorize_manager(request, "upgrade a node")
+        self.session.borrow().authorize_manager(request, "upgrade or reboot a node")
     }
 
     async fn lock(&self) -> Guard {
         self.local.clone().lock_owned().await
+    }
+
+    /// Runs `operation` on a blocking thread, after any earlier one has ended.
+    async fn with_host<T: Send + 'static>(
+        &self,
+        operation: impl FnOnce(&mut HostControl) -> Result<T, NodeError> + Send + 'static,
+    ) -> Result<T, Status> {
+        let mut host = self.host.clone().lock_owned().await;
+        let task = spawn_blocking(move || operation(&mut host));
+        Ok(task.await.map_err(|error| Status::internal(error.to_string()))??)
     }
 }
 
@@ -209,6 +223,25 @@ impl NodeUpgrade for NodeUpgradeService {
         let save = move |local: &Local| local.store.save_verdict(&verdict);
         drop(blocking(self.lock().await, save).await?);
         Ok(Response::new(ConcludeInstallResponse {}))
+    }
+
+    async fn get_host_boot(
+        &self,
+        request: Request<GetHostBootRequest>,
+    ) -> Result<Response<HostBoot>, Status> {
+        self.authorize(request)?;
+        let boot = self.with_host(|host| host.boot()).await?;
+        let has_session = self.session.borrow().connection.is_some();
+        Ok(Response::new(HostBoot { has_session, ..boot }))
+    }
+
+    async fn reboot_host(
+        &self,
+        request: Request<RebootHostRequest>,
+    ) -> Result<Response<RebootHostResponse>, Status> {
+        let request = self.authorize(request)?;
+        self.with_host(move |host| host.reboot(request)).await?;
+        Ok(Response::new(RebootHostResponse {}))
     }
 }
 

@@ -200,8 +200,8 @@ fn failover_stops_an_upgrade_but_not_a_rollback() {
         volume("canceled", VolumePhase::Canceled, at(101)),
         volume("db", VolumePhase::Succeeded, at(101)),
     ];
-    let upgrade = ClusterUpgrade { started_at: Some(at(100).into()), ..upgrade() };
-    let failed_over = failed_over_volumes(volumes.iter(), &upgrade);
+    let upgrade = upgrade();
+    let failed_over = failed_over_volumes(volumes.iter(), Some(at(100)));
     let circumstances = Circumstances { failed_over, ..Circumstances::default() };
 
     for members in ["l+ w1", "l+ w1+"] {
