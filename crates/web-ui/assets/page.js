@@ -150,22 +150,25 @@ let source;
 
 function connect() {
   source?.close();
-  const { page, state } = live.dataset;
-  source = new EventSource(`/live?${new URLSearchParams({ page, state })}`);
+  // A page without live content receives only the heartbeats.
+  const query = live ? { page: live.dataset.page, state: live.dataset.state } : {};
+  source = new EventSource(`/live?${new URLSearchParams(query)}`);
   source.addEventListener("patch", (event) => {
     applyChange(JSON.parse(event.data));
     live.dataset.state = event.lastEventId;
   });
   source.addEventListener("heartbeat", (event) => {
     const heartbeat = JSON.parse(event.data);
-    lastSyncTime = heartbeat.age === null ? -Infinity : performance.now() - heartbeat.age;
+    // Without live content, the page does not depend on the server's cache, which may still be loading.
+    if (heartbeat.age !== null) lastSyncTime = performance.now() - heartbeat.age;
+    else if (live) lastSyncTime = -Infinity;
     staleReason = heartbeat.error;
     updateStaleBanner();
   });
   source.addEventListener("resync", resync);
   source.onerror = () => {
     // The browser reconnects automatically unless the stream is closed.
-    if (source.readyState === EventSource.CLOSED) setTimeout(resync, 1000);
+    if (source.readyState === EventSource.CLOSED) setTimeout(live ? resync : connect, 1000);
   };
 }
 
@@ -186,12 +189,10 @@ async function resync() {
   }
 }
 
-if (live) {
-  connect();
-  setInterval(updateStaleBanner, 250);
-  // Disconnect hidden tabs to save resources and because browsers limit the number of connections per server.
-  document.addEventListener("visibilitychange", () => (document.hidden ? source.close() : connect()));
-}
+connect();
+setInterval(updateStaleBanner, 250);
+// Disconnect hidden tabs to save resources and because browsers limit the number of connections per server.
+document.addEventListener("visibilitychange", () => (document.hidden ? source.close() : connect()));
 
 // Panels loaded by separate requests.
 
@@ -247,7 +248,7 @@ const CONFIRMATIONS = {
   remove: (name) => [`Remove ${name}`, "The service will be deleted and its tasks stopped. Volumes are preserved.", "Remove"],
   active: (name) => [`Activate ${name}`, "The node will accept new tasks again.", "Activate"],
   pause: (name) => [`Pause ${name}`, "Existing tasks will keep running, but the node will not accept new tasks.", "Pause"],
-  drain: (name) => [`Drain ${name}`, "Existing tasks will move to other nodes, and the node will not accept new tasks.", "Drain"],
+  drain: (name) => [`Drain ${name}`, "The node will not accept new tasks. Its tasks will move if another node can take them; its page says why any cannot.", "Drain"],
 };
 
 function showToast(text, isError) {

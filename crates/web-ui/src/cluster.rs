@@ -101,6 +101,11 @@ impl ClusterState {
         tasks
     }
 
+    /// Returns the cached tasks that are assigned to `node` and have not ended.
+    pub fn tasks_on<'a>(&'a self, node: &'a Node) -> impl Iterator<Item = &'a Task> {
+        self.tasks.values().filter(|task| task.node_id == node.id && task.occupies_node())
+    }
+
     /// Returns all tasks, or none if the cache has only those that other pages display.
     pub fn overview_tasks(&self) -> impl Iterator<Item = &Task> {
         let tasks = if self.has_all_tasks() { Some(self.tasks.values()) } else { None };

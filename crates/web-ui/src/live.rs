@@ -116,27 +116,30 @@ impl LiveViews {
         permissions: &Permissions,
         state_id: &str,
     ) -> impl Stream<Item = Bytes> + Send + use<> {
-        let subscriber = self.0.cache.subscribe();
+        let heartbeats = self.heartbeats();
         let mut channels = self.0.channels.lock();
         let channel = self.0.channel(&mut channels, view, permissions);
         let changes = channel.sender.subscribe();
-        let heartbeats = self.0.heartbeats.subscribe();
 
-        let mut initial = vec![Bytes::from_static(RETRY_FIELD)];
-        match self.0.parse_state_id(state_id).and_then(|version| channel.changes_since(version)) {
-            Some(missed) => initial.extend(missed),
-            None => initial.push(reload_event()),
-        }
-        initial.push(heartbeat_event(&self.0.cache.sync_status().borrow()));
-
-        // A client that missed changes must reload. Missed heartbeats are harmless.
+        // A client that missed changes must reload.
+        let version = self.0.parse_state_id(state_id);
+        let missed = version.and_then(|version| channel.changes_since(version));
+        let initial = missed.unwrap_or_else(|| vec![reload_event()]);
         let changes =
             BroadcastStream::new(changes).map(|change| change.unwrap_or_else(|_| reload_event()));
-        let heartbeats =
-            BroadcastStream::new(heartbeats).filter_map(|heartbeat| ready(heartbeat.ok()));
+        stream::iter(initial).chain(stream::select(changes, heartbeats))
+    }
+
+    /// Returns the event stream that tells a page whether the managers respond.
+    pub fn heartbeats(&self) -> impl Stream<Item = Bytes> + Send + use<> {
+        let subscriber = self.0.cache.subscribe();
+        // Missed heartbeats are harmless.
+        let heartbeats = BroadcastStream::new(self.0.heartbeats.subscribe())
+            .filter_map(|heartbeat| ready(heartbeat.ok()));
+        let first = heartbeat_event(&self.0.cache.sync_status().borrow());
 
         // The stream owns the subscriber, which keeps the cache synchronized.
-        let events = stream::iter(initial).chain(stream::select(changes, heartbeats));
+        let events = stream::iter([Bytes::from_static(RETRY_FIELD), first]).chain(heartbeats);
         events.map(move |event| {
             let _subscriber: &Subscriber = &subscriber;
             event

@@ -105,6 +105,9 @@ pub fn live_page(view: &View, state_id: &str, content: &PageContent) -> Html {
         @if let View::Stack(name) | View::Service(name) = view {
             div data-load={ "/panel/problems/" (name) } data-interval="10" {}
         }
+        @if let View::Node(id) = view {
+            div data-load={ "/panel/problems?node=" (id) } data-interval="10" {}
+        }
         div #live class=(content.class) data-page=(view.path()) data-state=(state_id) {
             (Html::from_already_escaped(fragments))
         }

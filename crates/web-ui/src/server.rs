@@ -279,7 +279,9 @@ async fn usage_page(
 
 #[derive(Deserialize)]
 struct LiveQuery {
-    page: String,
+    /// Unset for a page without live content.
+    page: Option<String>,
+    #[serde(default)]
     state: String,
 }
 
@@ -291,7 +293,10 @@ async fn live_events(
     Query(query): Query<LiveQuery>,
     headers: HeaderMap,
 ) -> Result<Response, HttpError> {
-    let view = View::from_path(&query.page).ok_or_else(HttpError::not_found)?;
+    let Some(path) = &query.page else {
+        return Ok(sse_response(user, server.0.live_views.heartbeats()));
+    };
+    let view = View::from_path(path).ok_or_else(HttpError::not_found)?;
     let state = last_event_id(&headers).unwrap_or(&query.state);
     let events = server.0.live_views.events(&view, &user.permissions, state);
     Ok(sse_response(user, events))

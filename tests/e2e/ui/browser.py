@@ -10,7 +10,7 @@ import subprocess
 import sys
 import threading
 from pathlib import Path
-from urllib.parse import urlencode
+from urllib.parse import urlencode, urljoin
 
 from axe_playwright_python.base import AXE_SCRIPT
 from playwright.sync_api import expect, sync_playwright
@@ -203,6 +203,10 @@ def test_failover(page, address):
     expect(page.locator("#live-indicator")).to_be_visible()
     notify_harness("kill-follower")
     expect(page.locator("#stale-banner")).to_have_text(re.compile(r"This data is \d+ s old"))
+    start_page = page.context.new_page()
+    start_page.goto(urljoin(page.url, "/"))
+    expect(start_page.locator("#stale-banner")).to_be_visible()
+    start_page.close()
     notify_harness("start-follower")
     expect(page.locator("#stale-banner")).to_be_hidden()
 

@@ -79,6 +79,7 @@ fn panels() -> Router<Server> {
         .route("/panel/attention", get(attention::overview))
         .route("/panel/problems/{name}", get(attention::of_object))
         .route("/panel/audit", get(audit::list))
+        .route("/panel/problems", get(attention::of_node))
         .route("/panel/doctor", get(doctor::run))
         .route("/panel/search", get(search::cluster_objects))
         .route("/panel/nodes/search", get(search::node_objects))

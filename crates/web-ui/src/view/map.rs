@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, HashMap};
 use maud::{Html, html};
 use swarm_api::natural_sort::natural_cmp;
 use swarm_api::{Node, NodeAvailability, Reachability, Task};
+use swarm_client::cache::{Coverage, TaskSource};
 use swarm_docker_types::display::without_digest;
-use swarm_docker_types::node::availability;
 
 use super::PageContent;
 use super::format::{percent, pluralize, render_block, time_element};
@@ -110,7 +110,7 @@ fn node_column(cluster: &ClusterState, node: &Node, blocks: &[Html]) -> Html {
     html! {
         section.node.inactive[is_inactive] #{ "node-" (node.id) } {
             h2 { a href={ "/node/" (node.id) } { (node.hostname()) } (role_badge(node)) }
-            p.state { (state_badges(node)) (resource_usage(cluster, node)) }
+            p.state { (state_badges(cluster, node)) (resource_usage(cluster, node)) }
             div.tasks { @for block in blocks { (block) } }
         }
     }
@@ -130,19 +130,16 @@ pub fn role_badge(node: &Node) -> Html {
 }
 
 /// Renders warnings about a node's state, availability, disk space and firewall.
-pub fn state_badges(node: &Node) -> Html {
+pub fn state_badges(cluster: &ClusterState, node: &Node) -> Html {
     let status = node.status.clone().unwrap_or_default();
     let disk_warning = status.disk.map(|disk_warning| disk_warning.available).unwrap_or_default();
-    let label = availability(node.availability());
     html! {
         @if node.is_down() {
             strong.danger { "down" } " " (time_element(status.since.as_ref())) " "
         } @else if !node.is_ready() {
             strong.danger { "not ready" } " "
         }
-        @if node.availability() != NodeAvailability::Active {
-            strong.warning { @if label == "drain" { "drained" } @else { "paused" } } " "
-        }
+        @if let Some(label) = availability_label(cluster, node) { strong.warning { (label) } " " }
         @if !disk_warning.is_empty() { strong.danger { (disk_warning) } " " }
         @for block in node.firewall_blocks() {
             strong.danger title=(block.warning()) { (block.summary()) } " "
@@ -150,6 +147,18 @@ pub fn state_badges(node: &Node) -> Html {
         @if let Some(error) = node.http_proxy_error() {
             strong.danger title=(error) { "HTTP proxy failing" } " "
         }
+    }
+}
+
+/// Describes a node that is not active. It is drained only once it is known to have no task.
+fn availability_label(cluster: &ClusterState, node: &Node) -> Option<&'static str> {
+    let is_known = || cluster.coverage(&TaskSource::Node(node.id.clone())) == Coverage::Complete;
+    match node.availability() {
+        NodeAvailability::Active => None,
+        NodeAvailability::Pause => Some("paused"),
+        NodeAvailability::Drain if cluster.tasks_on(node).next().is_some() => Some("draining"),
+        NodeAvailability::Drain if is_known() => Some("drained"),
+        NodeAvailability::Drain => Some("set to drain"),
     }
 }
 

@@ -1,6 +1,7 @@
 //! Node page: details, resource usage and tasks.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
 use maud::{Html, html};
 use swarm_api::{Node, NodeAvailability, Task};
@@ -29,9 +30,10 @@ pub fn render(cluster: &ClusterState, id: &str, permissions: &Permissions) -> Pa
     let overview = html! {
         div.overview #overview {
             p.status-line {
-                @if node.is_available() { "Ready. " } @else { (state_badges(node)) }
+                @if node.is_available() { "Ready. " } @else { (state_badges(cluster, node)) }
                 (resource_usage(cluster, node))
             }
+            (drain_obstacles(cluster, node))
             (render_properties(cluster, node))
             @if permissions.is_admin() { (action_buttons(node)) }
         }
@@ -41,6 +43,27 @@ pub fn render(cluster: &ClusterState, id: &str, permissions: &Permissions) -> Pa
     PageContent::new("node-page")
         .with("overview", overview)
         .with("tasks", task_table(cluster, "Tasks", &tasks, &columns))
+}
+
+/// Renders the reasons why the replacements of a draining node's tasks do not start.
+fn drain_obstacles(cluster: &ClusterState, node: &Node) -> Html {
+    if node.availability() != NodeAvailability::Drain {
+        return html! {};
+    }
+
+    let services: BTreeSet<&str> = cluster.tasks_on(node).map(|task| &*task.service_id).collect();
+    let mut obstacles = BTreeSet::new();
+    for task in cluster.tasks.values().filter(|task| services.contains(&*task.service_id)) {
+        if task.should_run() && task.node_id != node.id && !task.status_reason().is_empty() {
+            obstacles.insert((cluster.task_name(task), task.status_reason()));
+        }
+    }
+
+    html! {
+        @for (name, reason) in obstacles {
+            p.notice { (name) " cannot move: " span.reason { (reason) } }
+        }
+    }
 }
 
 fn render_properties(cluster: &ClusterState, node: &Node) -> Html {

@@ -47,9 +47,13 @@ fn row(cluster: &ClusterState, node: &Node, running: usize) -> Html {
             td { (role_label(node)) }
             td {
                 @if node.is_available() { span.badge.success { "ready" } }
-                @else { (state_badges(node)) }
+                @else { (state_badges(cluster, node)) }
             }
-            td.num data-label="Tasks" { @if cluster.has_all_tasks() { (running) } @else { "–" } }
+            td.num data-label="Tasks" {
+                @if node.is_down() { "unknown" }
+                @else if cluster.has_all_tasks() { (running) }
+                @else { "–" }
+            }
             td.muted { (resource_usage(cluster, node)) }
             td.muted { (node.status.as_ref().map_or("", |status| &status.addr)) }
             td.muted { (engine.map_or("", |engine| &engine.version)) }

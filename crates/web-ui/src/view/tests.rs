@@ -171,3 +171,55 @@ fn shows_log_driver_and_log_export() {
         assert!(content.fragments.iter().any(|f| f.html.contains(expected)), "{view:?}");
     }
 }
+
+/// Returns a cluster whose node `n` still runs a task, for which no other node is suitable.
+fn cluster_with_node(edit: impl FnOnce(&mut swarm_api::Node)) -> ClusterState {
+    let mut node = swarm_api::Node { id: "n".into(), ..Default::default() };
+    edit(&mut node);
+
+    let mut cluster = ClusterState::default();
+    cluster.objects.nodes.insert("n".into(), node);
+    for (id, node_id, state) in [("old", "n", TaskState::Running), ("new", "", TaskState::Pending)]
+    {
+        let message = "no suitable node".into();
+        let task = Task {
+            id: id.into(),
+            slot: 1,
+            node_id: node_id.into(),
+            status: Some(TaskStatus { state: state.into(), message, ..TaskStatus::default() }),
+            desired_state: TaskState::Running.into(),
+            ..Task::default()
+        };
+        cluster.objects.tasks.insert(id.into(), task);
+    }
+    cluster
+}
+
+fn rendered(view: &View, cluster: &ClusterState) -> String {
+    let content = view.render(cluster, &Permissions::viewer());
+    content.fragments.iter().map(|fragment| fragment.html.as_str()).collect()
+}
+
+#[test]
+fn node_is_draining_until_it_is_empty() {
+    let mut cluster = cluster_with_node(|node| {
+        node.spec.get_or_insert_default().set_availability(swarm_api::NodeAvailability::Drain);
+    });
+    let views = [View::Map, View::Nodes, View::Node("n".into())];
+    for view in &views {
+        let html = rendered(view, &cluster);
+        assert!(html.contains(">draining<") && !html.contains("drained"), "{html}");
+    }
+    assert!(rendered(&views[2], &cluster).contains("cannot move"));
+
+    cluster.objects.tasks.remove("old");
+    assert!(views.iter().all(|view| rendered(view, &cluster).contains(">drained<")));
+}
+
+#[test]
+fn dead_node_has_no_count_of_running_tasks() {
+    let cluster = cluster_with_node(|node| {
+        node.status.get_or_insert_default().set_state(swarm_api::NodeState::NodeDown);
+    });
+    assert!(rendered(&View::Nodes, &cluster).contains(">unknown<"));
+}

@@ -1,9 +1,9 @@
 //! The leader's problems and the latest deployments. The first page shows
-//! those of the cluster, and the page of a stack or service shows its own problems.
+//! those of the cluster, and the page of a stack, service or node shows its own problems.
 
 use std::cmp::Reverse;
 
-use axum::extract::{Extension, Path};
+use axum::extract::{Extension, Path, Query};
 use futures::future::join_all;
 use maud::{Html, html};
 use swarm_api::gitops::short_commit;
@@ -13,7 +13,7 @@ use swarm_client::{CallError, Client, call};
 use swarm_rpc::{ListProblemsRequest, ListStacksRequest, StackSummary};
 use tonic::Code;
 
-use super::context::Panel;
+use super::context::{Panel, Target};
 use super::table::{ago, link};
 use crate::server::fragment_response;
 use crate::session::User;
@@ -60,6 +60,23 @@ pub async fn of_object(Extension(user): Extension<User>, Path(name): Path<String
         @if !problems.is_empty() {
             ul.findings.attention {
                 @for (problem, lines) in problems.iter().zip(&logs) { (item(problem, lines)) }
+            }
+        }
+    }))
+}
+
+/// Renders the problems of a node, and those that it reports about itself.
+pub async fn of_node(Extension(user): Extension<User>, Query(target): Query<Target>) -> Panel {
+    let mut problems = list(&user.connection.client(), String::new()).await?;
+    problems.retain(|problem| {
+        !target.node.is_empty()
+            && (problem.object_id() == target.node || problem.node_id == target.node)
+    });
+
+    Ok(fragment_response(html! {
+        @if !problems.is_empty() {
+            ul.findings.attention {
+                @for problem in problems.iter().take(MAX_ITEMS) { (item(problem, &[])) }
             }
         }
     }))
