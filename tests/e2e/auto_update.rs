@@ -48,7 +48,7 @@ fn follows_range_and_rolls_back_broken_version() {
 
     push("1.2.0", "exit 3");
     wait_for(["app:1.2.0@", "rollback completed"]);
-    receiver.wait_for(&[r#""event":"rollback""#, r#""name":"shop_web","stack":"shop""#]);
+    receiver.wait_for(&[r#""event":"rollback""#, r#""name":"shop_web""#, r#""stack":"shop""#]);
     assert_eq!(shell("swarmctl exec shop_web.1 sh -c 'echo $V'").trim(), "1.1.0");
     assert!(shell("swarmctl audit").contains("system:auto-update"));
 }

@@ -44,6 +44,7 @@ fn main() -> Result<(), Box<dyn Error>> {
                 "BackupCredentials",
                 "LogExport",
                 "WebhookEndpoint",
+                "EmailSettings",
                 "IssuedCertificate",
                 "AcmeOrder",
                 "CertificateKeys",

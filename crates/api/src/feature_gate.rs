@@ -10,6 +10,8 @@ use crate::version::MinorVersion;
 /// The gates of this release. A test compares the schema with that of the last release, and fails
 /// for each new stored field that has neither a gate nor an exemption.
 pub const GATES: &[Gate] = &[
+    crate::notification::GATE,
+    crate::reboot::GATE,
     crate::replica_data::GATE,
     crate::schedule::GATE,
     crate::sign_in::GATE,

@@ -5,7 +5,7 @@ use std::fmt::{Debug, Formatter, Result};
 
 use crate::generated::{
     AcmeOrder, AgeKey, BackupCredentials, CertificateAssignment, CertificateKeys,
-    ChallengeAssignment, ClusterKeys, ConfigAssignment, ConfigSpec, HttpBasicAuth,
+    ChallengeAssignment, ClusterKeys, ConfigAssignment, ConfigSpec, EmailSettings, HttpBasicAuth,
     IdentityProvider, IssuedCertificate, JoinTokens, LogExport, MigratedService, RegistryAuth,
     RegistryState, ReplacedData, RootCa, RootRotation, SecondFactor, SecretAssignment, SecretSpec,
     SignInKeys, StackInputs, StackVariables, TunnelSecret, UserCredential, VariableChanges,
@@ -38,6 +38,12 @@ impl Debug for LogExport {
 impl Debug for WebhookEndpoint {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
         f.debug_struct("WebhookEndpoint").finish_non_exhaustive()
+    }
+}
+
+impl Debug for EmailSettings {
+    fn fmt(&self, f: &mut Formatter<'_>) -> Result {
+        f.debug_struct("EmailSettings").field("to", &self.to).finish_non_exhaustive()
     }
 }
 

@@ -121,9 +121,16 @@ impl Features {
         }
     }
 
-    pub fn add_leader_controllers(&self, term: &Term, controllers: &mut Controllers) {
+    /// `problem_checks` include those of the leader's memory.
+    pub(crate) fn add_leader_controllers(
+        &self,
+        term: &Term,
+        problem_checks: Checks<View>,
+        controllers: &mut Controllers,
+    ) {
+        let core = Core { context: self.core.context.clone(), problem_checks };
         for feature in self.list.iter() {
-            feature.add_leader_controllers(&self.core, term, controllers);
+            feature.add_leader_controllers(&core, term, controllers);
         }
     }
 

@@ -7,9 +7,10 @@ mod requests;
 pub(crate) mod rpc;
 
 use swarm_access::authorize::UnknownNodes;
+use swarm_api::time::UnixTime;
 use swarm_controller::clock::Clock;
 use swarm_problem::list::root_causes;
-use swarm_problem::{Checks, Depth, Problem};
+use swarm_problem::{Checks, Depth, Problem, Report};
 use swarm_raft_store::{Store, View};
 
 use crate::feature::Core;
@@ -69,9 +70,21 @@ impl ProblemList {
         let dispatcher = self.leader_state.borrow().services()?.dispatcher.clone();
         let view = self.store.view();
 
-        let mut report = self.checks.run(&view, self.clock.now(), depth).await;
-        swarm_control::service::causes::link(&view, self.clock.now(), &mut report.problems);
+        let mut report = check_cluster(&self.checks, &view, self.clock.now(), depth).await;
         report.merge(dispatcher.node_problems(&view));
         Some(report.problems)
     }
+}
+
+/// Runs `checks`, and names the causes of their problems.
+pub async fn check_cluster(
+    checks: &Checks<View>,
+    view: &View,
+    now: UnixTime,
+    depth: Depth,
+) -> Report {
+    let mut report = checks.run(view, now, depth).await;
+    swarm_control::service::causes::link(view, now, &mut report.problems);
+    swarm_control::node::absence::link(view, &mut report.problems);
+    report
 }

@@ -18,7 +18,7 @@ use swarm_ingress::{Ingress, RemoteAcmeServer};
 use swarm_manager::Manager;
 use swarm_manager::feature::{Environment, Feature};
 use swarm_migration::Migration;
-use swarm_notifications::{HttpSender, Notifications, WebhookSender};
+use swarm_notifications::{NetworkSender, NotificationSender, Notifications};
 use swarm_registry::{EngineRegistry, ImageRegistry, Registry};
 use swarm_trust::node_admission::{self, PolicyLocation};
 use swarm_trust::scanner::ScannerHost;
@@ -38,7 +38,7 @@ pub fn list(env: &Environment, systems: ExternalSystems) -> Vec<Box<dyn Feature>
         Box::new(Trust::new(env, systems.verifier, Arc::new(CosignKeys), systems.scanner)),
         Box::new(Registry::new(env, systems.registries)),
         Box::new(Gitops::new(systems.syncer)),
-        Box::new(Notifications::new(systems.webhooks)),
+        Box::new(Notifications::new(systems.notifier)),
         Box::new(History::new(env)),
         Box::new(Upgrade::new(env, snapshot_dir)),
         Box::new(Migration::default()),
@@ -54,7 +54,7 @@ pub struct ExternalSystems {
     scanner: Arc<dyn ScannerHost>,
     registries: Arc<dyn ImageRegistry>,
     syncer: watch::Receiver<Option<Arc<Syncer>>>,
-    webhooks: Arc<dyn WebhookSender>,
+    notifier: Arc<dyn NotificationSender>,
 }
 
 impl ExternalSystems {
@@ -77,7 +77,7 @@ impl ExternalSystems {
             )?),
             registries: Arc::new(EngineRegistry(host.engine.clone())),
             syncer: host.gitops.subscribe(),
-            webhooks: Arc::new(HttpSender { cluster_id }),
+            notifier: Arc::new(NetworkSender { cluster_id }),
         })
     }
 }

@@ -20,9 +20,10 @@ fn task_waits_for_its_volume_until_it_is_abandoned() {
     cluster.lab().disconnect("w1").expect("failed to partition node");
     wait_on(&cluster, "cache", "m1");
     let reason = "volume db is on node w1, which is down";
-    for command in ["service ps --no-trunc db", "doctor db", "doctor"] {
+    for command in ["service ps --no-trunc db", "doctor db"] {
         wait_output(&cluster, command, reason);
     }
+    wait_output(&cluster, "doctor", "this affects service db");
     assert_eq!(cluster.task_hosts("m1", "db"), ["w1"], "only the unreachable task should remain");
 
     assert_fails(&cluster, "volume abandon --yes --force db", "may still be serving");

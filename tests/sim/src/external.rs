@@ -14,7 +14,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use swarm_api::{Backup, Notification, NotificationTarget, Platform};
 use swarm_control::image_query::ImageQuery;
-use swarm_notifications::{SendError, WebhookSender};
+use swarm_notifications::{NotificationSender, SendError};
 use swarm_raft_store::View;
 use swarm_registry::{ImageRegistry, ImageRegistryError};
 
@@ -119,7 +119,7 @@ impl ImageRegistry for ExternalClient {
     }
 }
 
-impl WebhookSender for ExternalClient {
+impl NotificationSender for ExternalClient {
     fn send<'a>(
         &'a self,
         _: &'a NotificationTarget,

@@ -39,6 +39,12 @@ pub const QUALIFICATION_ONLY: [&str; 11] = [
 ];
 
 const TOOLS: &[Tool] = &[
+    system(
+        "aiosmtpd",
+        "python3-aiosmtpd",
+        File("/usr/lib/python3/dist-packages/aiosmtpd"),
+        "mail server for notifications",
+    ),
     system("apt-ftparchive", "apt-utils", Binary("apt-ftparchive"), "apt repository"),
     system("bsdtar", "libarchive-tools", Binary("bsdtar"), "third-party layer writer"),
     system("buildah", "buildah", Binary("buildah"), "third-party image builder"),

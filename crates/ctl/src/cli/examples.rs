@@ -159,7 +159,11 @@ pub const EXAMPLES: &[(&str, &[&str])] = &[
     ),
     (
         "notification create",
-        &["swarmctl notification create --payload slack ops https://hooks.example.com/T0/B0"],
+        &[
+            "swarmctl notification create --payload slack ops https://hooks.example.com/T0/B0",
+            "swarmctl notification create --from a@example.com --to b@example.com mail smtp://example.com",
+            "swarmctl notification create --payload heartbeat alive https://ping.example.com/ID",
+        ],
     ),
     ("backup-target ls", &["swarmctl backup-target ls", "swarmctl backup-target ls offsite"]),
     ("backup-target env", &["swarmctl backup-target env offsite shop_db"]),

@@ -1,4 +1,4 @@
-//! `swarmctl notification`: manages the webhooks that receive notifications of failures.
+//! `swarmctl notification`: manages the targets that are notified of problems.
 
 mod create;
 mod ls;
@@ -14,8 +14,8 @@ use crate::client::{Client, call};
 #[derive(Subcommand, Debug)]
 #[command(defer = true)]
 pub enum NotificationCommand {
-    /// Create a webhook that receives notifications
-    Create(create::CreateFlags),
+    /// Send problems to a webhook or by email, or request a heartbeat URL
+    Create(Box<create::CreateFlags>),
     /// List notification targets and their delivery status
     #[command(alias = "list")]
     Ls(ls::LsFlags),

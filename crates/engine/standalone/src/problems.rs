@@ -54,7 +54,9 @@ impl Check<Containers> for FailedStarts {
                 true => format!("fix the cause, or run 'swarmctl stop {name}' to end the retries"),
                 false => format!("fix the cause and run 'swarmctl start {name}'"),
             };
-            report.add(&CONTAINER_START_FAILED, Object::named("container", name), cause, remedy);
+            report
+                .add(&CONTAINER_START_FAILED, Object::named("container", name), cause, remedy)
+                .redacted(format!("failed to start (attempt {attempts})"));
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use swarm_api::object::Stored;
 use swarm_api::time::UnixTime;
-use swarm_api::{BackupTarget, EventType, Volume, VolumeOperationKind, duration};
+use swarm_api::{BackupTarget, Volume, VolumeOperationKind, duration};
 use swarm_control::volume::health::{self, Health};
 use swarm_control::volume::problems::VOLUME_UNAVAILABLE;
 use swarm_problem::{Check, Kind, Object, Report, Severity};
@@ -14,8 +14,7 @@ const SNAPSHOT_UPLOAD_FAILED: Kind = Kind::new(
     "snapshot-upload-failed",
     Severity::Error,
     "The last upload of a cluster snapshot to a backup target failed.",
-)
-.notifies(EventType::BackupFailed);
+);
 const SNAPSHOT_RETENTION_FAILED: Kind = Kind::new(
     "snapshot-retention-failed",
     Severity::Warning,
@@ -72,14 +71,12 @@ const BACKUP_FAILED: Kind = Kind::new(
     "backup-failed",
     Severity::Error,
     "The last backup of a volume, or its verification, failed.",
-)
-.notifies(EventType::BackupFailed);
+);
 const BACKUP_SHRUNK: Kind = Kind::new(
     "backup-shrunk",
     Severity::Error,
     "The last backup of a volume is less than half the size of the last regular one.",
-)
-.notifies(EventType::BackupFailed);
+);
 const BACKUP_OVERDUE: Kind = Kind::new(
     "backup-overdue",
     Severity::Warning,

@@ -3,7 +3,7 @@
 use swarm_api::gitops::short_commit;
 use swarm_api::object::Stored;
 use swarm_api::time::UnixTime;
-use swarm_api::{EventType, FollowStatus, Stack, SyncState};
+use swarm_api::{FollowStatus, Stack, SyncState};
 use swarm_control::stack::drift::has_drifted;
 use swarm_control::stack::problems::REVISION_FAILED;
 use swarm_problem::{Check, Kind, Object, Report, Severity};
@@ -14,20 +14,17 @@ const COMMIT_FAILED: Kind = Kind::new(
     "commit-failed",
     Severity::Error,
     "The latest commit of a followed stack cannot be deployed.",
-)
-.notifies(EventType::DeployFailed);
+);
 const SYNC_FAILED: Kind = Kind::new(
     "sync-failed",
     Severity::Error,
     "A followed stack cannot be synchronized, and is being retried.",
-)
-.notifies(EventType::DeployFailed);
+);
 const EARLIER_SYNC_FAILED: Kind = Kind::new(
     "earlier-sync-failed",
     Severity::Event,
     "A sync failed, but the stack has since changed its state.",
-)
-.notifies(EventType::DeployFailed);
+);
 const FOLLOW_SUSPENDED: Kind = Kind::new(
     "follow-suspended",
     Severity::Note,

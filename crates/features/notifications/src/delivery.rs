@@ -1,49 +1,31 @@
 //! Delivers the queue of each target in order, with exponential backoff. A failing target does not
-//! delay the others.
+//! delay the others. A heartbeat target instead receives a test at a fixed interval.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::BoxFuture;
 use swarm_api::id::Id;
 use swarm_api::time::UnixTime;
-use swarm_api::{EventType, Notification, NotificationTarget, sanitize};
+use swarm_api::{EventType, Notification, NotificationFormat, NotificationTarget, sanitize};
 use swarm_controller::changes::affects;
 use swarm_controller::clock::Clock;
 use swarm_controller::{Controller, JobError, Jobs, Next};
 use swarm_raft_store::{Change, Store, View};
 
+use crate::{NotificationSender, SendError};
+
+/// Interval between the requests to a heartbeat URL.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(60);
 /// Age after which a notification is dropped when an attempt fails.
 const MAX_AGE: Duration = Duration::from_secs(24 * 3600);
 /// Maximum length of a stored error in bytes.
 const MAX_ERROR_LEN: usize = 500;
 
-/// Failure of a delivery attempt. The message must not contain the URL.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum SendError {
-    /// The receiver rejected the content, so a retry would fail too.
-    #[error("{0}")]
-    Rejected(String),
-    /// A later attempt may succeed.
-    #[error("{0}")]
-    Unavailable(String),
-}
-
-/// HTTP client for webhooks.
-pub trait WebhookSender: Send + Sync {
-    /// Makes one attempt of bounded duration to deliver a notification.
-    fn send<'a>(
-        &'a self,
-        target: &'a NotificationTarget,
-        notification: &'a Notification,
-    ) -> BoxFuture<'a, Result<(), SendError>>;
-}
-
 /// The job that delivers the first pending notification of one target.
 pub(crate) struct Delivery {
     pub store: Store,
     pub clock: Clock,
-    pub sender: Arc<dyn WebhookSender>,
+    pub sender: Arc<dyn NotificationSender>,
 }
 
 impl Controller for Delivery {
@@ -58,15 +40,14 @@ impl Controller for Delivery {
 
     fn inputs(&self, view: &View) -> Jobs<Notification> {
         let targets = view.all::<NotificationTarget>();
-        targets
-            .filter_map(|target| Some((target.id.clone(), target.pending.first()?.clone())))
-            .collect()
+        targets.filter_map(|target| Some((target.id.clone(), next(target)?))).collect()
     }
 
     async fn run(&self, key: &str, notification: Notification) -> Result<Next, JobError> {
         let id = Id::new(key);
         let target = self.store.view().get::<NotificationTarget>(id).cloned();
-        let Some(target) = target.filter(|target| target.pending.contains(&notification)) else {
+        let Some(target) = target.filter(|target| next(target).as_ref() == Some(&notification))
+        else {
             return Ok(Next::after(Self::MIN_RETRY_DELAY));
         };
 
@@ -82,11 +63,20 @@ impl Controller for Delivery {
         });
         write.await?;
 
+        if target.format() == NotificationFormat::Heartbeat {
+            return Ok(Next::after(HEARTBEAT_INTERVAL));
+        }
         match result {
             Err(SendError::Unavailable(_)) => Ok(Next::retry_within(Self::MAX_RETRY_DELAY)),
             Ok(()) | Err(SendError::Rejected(_)) => Ok(Next::on_change()),
         }
     }
+}
+
+/// Returns the notification that the target is to receive next.
+fn next(target: &NotificationTarget) -> Option<Notification> {
+    let is_heartbeat = target.format() == NotificationFormat::Heartbeat;
+    target.pending.first().cloned().or_else(|| is_heartbeat.then(Notification::default))
 }
 
 /// Returns the target after a delivery attempt, or `None` if it is unchanged.

@@ -10,19 +10,19 @@ use swarm_problem::Checks;
 use swarm_raft_store::View;
 use swarm_rpc::notifications_server::NotificationsServer;
 
-use crate::delivery::{Delivery, WebhookSender};
+use crate::delivery::Delivery;
 use crate::queue::Detector;
 use crate::rpc::NotificationService;
-use crate::{metrics, problems};
+use crate::{NotificationSender, metrics, problems};
 
-/// Webhook notifications about the problems that the core and the other features report.
+/// Notifications about the problems that the core and the other features report.
 pub struct Notifications {
-    sender: Arc<dyn WebhookSender>,
+    sender: Arc<dyn NotificationSender>,
 }
 
 impl Notifications {
     /// Creates the feature, which delivers all notifications through `sender`.
-    pub fn new(sender: Arc<dyn WebhookSender>) -> Self {
+    pub fn new(sender: Arc<dyn NotificationSender>) -> Self {
         Self { sender }
     }
 }
@@ -44,11 +44,13 @@ impl Feature for Notifications {
     }
 
     fn add_leader_controllers(&self, core: &Core, term: &Term, controllers: &mut Controllers) {
-        controllers.add(Detector {
-            store: term.store.clone(),
-            clock: term.clock.clone(),
-            checks: core.problem_checks.clone(),
-        });
+        let dispatcher = term.dispatcher.clone();
+        controllers.add(Detector::new(
+            term.store.clone(),
+            term.clock.clone(),
+            core.problem_checks.clone(),
+            Box::new(move |view| dispatcher.node_problems(view)),
+        ));
         controllers.add(Delivery {
             store: term.store.clone(),
             clock: term.clock.clone(),

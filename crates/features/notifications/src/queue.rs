@@ -1,117 +1,151 @@
-//! Adds new events to the replicated queue of each target.
+//! Runs the checks periodically, and adds the resulting messages to the replicated queue of each
+//! target.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use swarm_api::limits::MAX_PENDING_NOTIFICATIONS;
 use swarm_api::time::UnixTime;
-use swarm_api::{Notification, NotificationTarget, Task, TaskState, id};
-use swarm_controller::changes::{Tasks, affects};
+use swarm_api::{Notification, NotificationFormat, NotificationTarget, Service, Stack, id};
+use swarm_controller::changes::affects;
 use swarm_controller::clock::Clock;
 use swarm_controller::{Controller, JobError, Jobs, Next};
-use swarm_problem::Checks;
+use swarm_manager::problems::check_cluster;
+use swarm_problem::{Checks, Depth, Report};
 use swarm_raft_store::{Change, Store, StoreError, View};
 use tokio::time::Instant;
 
-use crate::events::{self, Events};
+use crate::incident::{self, Decision, Scan, Timers};
 
-/// Minimum interval between scans, which coalesces bursts of changes.
-const MIN_INTERVAL: Duration = Duration::from_millis(500);
-/// Maximum pause after a scan.
-const MAX_INTERVAL: Duration = Duration::from_secs(30);
+/// Interval between scans without a change.
+const INTERVAL: Duration = Duration::from_secs(5);
+/// Minimum pause after a scan, which coalesces bursts of changes.
+const MIN_PAUSE: Duration = Duration::from_millis(500);
+const MAX_PAUSE: Duration = Duration::from_secs(30);
 /// Ratio of the pause after a scan to its duration, which bounds the CPU usage in large clusters.
 const IDLE_RATIO: u32 = 50;
-/// Interval between scans without a change, because certificates expire without one.
-const RESCAN_INTERVAL: Duration = Duration::from_secs(3600);
 
-/// Queues new events. Does not scan the store while no target exists.
+/// Returns the problems that the nodes have reported.
+type NodeProblems = Box<dyn Fn(&View) -> Report + Send + Sync>;
+
+/// Queues notifications. Does not scan the store while no target receives any.
 pub(crate) struct Detector {
-    pub store: Store,
-    pub clock: Clock,
-    pub checks: Checks<View>,
+    store: Store,
+    clock: Clock,
+    checks: Checks<View>,
+    node_problems: NodeProblems,
+    /// By the ID of the target.
+    timers: Mutex<BTreeMap<String, Timers>>,
 }
 
 impl Controller for Detector {
     type Input = ();
     const NAME: &'static str = "notification-queue";
-    const TASKS: Tasks = Tasks::Watched;
 
+    /// The next change of a service or a stack can replace the record of an event.
     fn is_relevant(change: &Change) -> bool {
-        affects::<NotificationTarget>(change) || events::is_relevant(change)
+        affects::<NotificationTarget>(change)
+            || affects::<Service>(change)
+            || affects::<Stack>(change)
     }
 
     fn inputs(&self, view: &View) -> Jobs<()> {
-        Jobs::single_if(view.count::<NotificationTarget>() > 0)
+        Jobs::single_if(view.all::<NotificationTarget>().any(receives_problems))
     }
 
     async fn run(&self, _: &str, (): ()) -> Result<Next, JobError> {
-        let started = Instant::now();
+        let instant = Instant::now();
         let view = self.store.view();
-        let version = view.version();
         let now = self.clock.now();
-        let events = Events::find(&self.checks, &view, now).await;
-        let has_pending_task =
-            view.all::<Task>().any(|task| task.should_run() && task.state() == TaskState::Pending);
-        drop(view);
-        let pause = (started.elapsed() * IDLE_RATIO).clamp(MIN_INTERVAL, MAX_INTERVAL);
+        let mut report = check_cluster(&self.checks, &view, now, Depth::Checks).await;
+        report.merge((self.node_problems)(&view));
 
-        store_events(&self.store, &events, version, self.clock.now()).await?;
-
-        // A check that failed may hide an event, and a deployment fails once a task has waited too
-        // long for a node. A quiet cluster causes no other run.
-        let is_settled = events.is_complete && !has_pending_task;
-        let delay = if is_settled { RESCAN_INTERVAL } else { MAX_INTERVAL };
-        Ok(Next::after(delay).not_before(pause))
-    }
-}
-
-/// Updates the targets with the events of store version `version`.
-async fn store_events(
-    store: &Store,
-    events: &Events,
-    version: u64,
-    now: UnixTime,
-) -> Result<(), StoreError> {
-    let write = store.transact(now, |tx| {
-        // A target that was created after the scan knows newer events, which must not be
-        // overwritten.
-        let changed: Vec<_> = tx
-            .view()
-            .all::<NotificationTarget>()
-            .filter(|target| target.meta.is_some_and(|meta| meta.created_index <= version))
-            .filter_map(|target| enqueue(target, events, now))
-            .collect();
-        changed.into_iter().try_for_each(|target| tx.update(target))
-    });
-    write.await
-}
-
-/// Returns the target with the new events queued, or `None` if it is up to date. A full queue drops
-/// its oldest entries.
-fn enqueue(
-    target: &NotificationTarget,
-    events: &Events,
-    now: UnixTime,
-) -> Option<NotificationTarget> {
-    let fingerprints = events.fingerprints(&target.known_events);
-    if target.known_events == fingerprints {
-        return None;
-    }
-
-    let mut target = target.clone();
-    for (fingerprint, notification) in &events.notifications {
-        let is_selected = target.events.is_empty() || target.events.contains(&notification.event);
-        if is_selected && target.known_events.binary_search(fingerprint).is_err() {
-            target.pending.push(Notification {
-                id: id::random_id(),
-                created_at: Some(now.into()),
-                ..notification.clone()
-            });
+        let changes = self.decide(&Scan { view: &view, problems: &report.problems, now, instant });
+        let pause = (instant.elapsed() * IDLE_RATIO).clamp(MIN_PAUSE, MAX_PAUSE);
+        if !changes.is_empty() {
+            self.save(&changes, now).await?;
         }
+        Ok(Next::after(INTERVAL).not_before(pause))
+    }
+}
+
+fn receives_problems(target: &NotificationTarget) -> bool {
+    target.format() != NotificationFormat::Heartbeat
+}
+
+impl Detector {
+    pub fn new(
+        store: Store,
+        clock: Clock,
+        checks: Checks<View>,
+        node_problems: NodeProblems,
+    ) -> Self {
+        Self { store, clock, checks, node_problems, timers: Mutex::default() }
+    }
+
+    /// Returns the targets that must change, as of the scan, with their decisions.
+    fn decide(&self, scan: &Scan<'_>) -> Vec<(NotificationTarget, Decision)> {
+        let mut timers = self.timers.lock();
+        let mut previous = std::mem::take(&mut *timers);
+
+        let mut changes = Vec::new();
+        for target in
+            scan.view.all::<NotificationTarget>().filter(|target| receives_problems(target))
+        {
+            let own_timers = previous.remove(&target.id).unwrap_or_default();
+            let mut decision = incident::decide(target, scan, &own_timers);
+            timers.insert(target.id.clone(), std::mem::take(&mut decision.timers));
+
+            // Each notification also changes one of these.
+            if !decision.known.iter().eq(&target.known_events)
+                || decision.incidents != target.incidents
+            {
+                changes.push((target.clone(), decision));
+            }
+        }
+        changes
+    }
+
+    async fn save(
+        &self,
+        changes: &[(NotificationTarget, Decision)],
+        now: UnixTime,
+    ) -> Result<(), StoreError> {
+        for (scanned, decision) in changes {
+            let write = self.store.transact(now, |tx| -> Result<(), StoreError> {
+                // A write whose result was unknown may have been committed since the scan.
+                let stored = tx.view().get::<NotificationTarget>(scanned.id()).filter(|stored| {
+                    stored.known_events == scanned.known_events
+                        && stored.incidents == scanned.incidents
+                });
+                let Some(stored) = stored.cloned() else { return Ok(()) };
+                tx.update(enqueue(stored, decision, now))
+            });
+            write.await?;
+        }
+        Ok(())
+    }
+}
+
+/// Applies a decision to its target. A full queue drops its oldest entries.
+fn enqueue(
+    mut target: NotificationTarget,
+    decision: &Decision,
+    now: UnixTime,
+) -> NotificationTarget {
+    target.known_events = decision.known.iter().copied().collect();
+    target.incidents.clone_from(&decision.incidents);
+    for notification in &decision.notifications {
+        target.pending.push(Notification {
+            id: id::random_id(),
+            created_at: Some(now.into()),
+            ..notification.clone()
+        });
     }
 
     let excess = target.pending.len().saturating_sub(MAX_PENDING_NOTIFICATIONS);
     target.pending.drain(..excess);
     target.dropped += excess as u64;
-    target.known_events = fingerprints;
-    Some(target)
+    target
 }

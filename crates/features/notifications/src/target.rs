@@ -1,5 +1,6 @@
 //! Notification target handlers. The `queue` and `delivery` modules fill and empty the queues.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use swarm_access::error::ApiError;
@@ -7,11 +8,12 @@ use swarm_api::limits::{MAX_NOTIFICATION_TARGETS, MAX_PENDING_NOTIFICATIONS};
 use swarm_api::object::Stored;
 use swarm_control::context::ControlContext;
 use swarm_control::redact;
-use swarm_problem::Checks;
+use swarm_problem::{Checks, Depth};
 use swarm_raft_store::{Action, Subscription, View};
 use swarm_rpc::prelude::*;
 
-use crate::events::Events;
+use crate::email;
+use crate::finding::Finding;
 
 /// Time allowed for a test, which may have to wait for one delivery in progress.
 const TEST_TIMEOUT: Duration = Duration::from_secs(25);
@@ -23,10 +25,12 @@ pub(crate) async fn create(
 ) -> Result<CreateNotificationTargetResponse, ApiError> {
     let mut target = new_target(context.nth_new_id(0), request)?;
 
-    // Problems that began before the target existed are not sent.
+    // The target learns of the problems that still exist, but not of past events.
     let view = context.view().await?;
-    let now = context.clock.now();
-    target.known_events = Events::find(checks, &view, now).await.fingerprints(&[]);
+    let report = checks.run(&view, context.clock.now(), Depth::Checks).await;
+    let events = report.problems.iter().map(Finding::new).filter(Finding::is_event);
+    let fingerprints: BTreeSet<u64> = events.map(|event| event.fingerprint).collect();
+    target.known_events = fingerprints.into_iter().collect();
 
     let name = target.name();
     let commit = context.write_idempotent(|tx| {
@@ -52,16 +56,19 @@ fn new_target(
 ) -> Result<NotificationTarget, ApiError> {
     let CreateNotificationTargetRequest { name, endpoint, format, mut events } = request;
     name::validate_secret_or_config(&name).map_err(|error| ApiError::Invalid(error.to_string()))?;
-    let origin = endpoint.clone().unwrap_or_default().validate();
-    let origin = origin.map_err(|error| ApiError::Invalid(error.to_string()))?;
 
     events.sort_unstable();
     events.dedup();
-    let selectable = EventType::SELECTABLE.map(i32::from);
-    let are_events_known = events.iter().all(|event| selectable.contains(event));
-    if !are_events_known || NotificationFormat::try_from(format).is_err() {
+    let groups = EventType::GROUPS.map(|(group, _)| i32::from(group));
+    let are_events_known = events.iter().all(|event| groups.contains(event));
+    let known_format = NotificationFormat::try_from(format).ok().filter(|_| are_events_known);
+    let Some(known_format) = known_format else {
         return Err(ApiError::Invalid("unknown notification event type or format".into()));
+    };
+    if known_format == NotificationFormat::Heartbeat && !events.is_empty() {
+        return Err(ApiError::Invalid("a heartbeat has no events: omit them".into()));
     }
+    let origin = check_endpoint(&endpoint.clone().unwrap_or_default(), known_format)?;
 
     let annotations = Some(Annotations { name, ..Annotations::default() });
     Ok(NotificationTarget {
@@ -73,6 +80,29 @@ fn new_target(
         events,
         ..Default::default()
     })
+}
+
+/// Rejects the settings that `format` lacks or would ignore. Returns the origin of the URL.
+fn check_endpoint(
+    endpoint: &WebhookEndpoint,
+    format: NotificationFormat,
+) -> Result<String, ApiError> {
+    let invalid = |message: &str| Err(ApiError::Invalid(message.to_owned()));
+    let is_email = format == NotificationFormat::Email;
+
+    match &endpoint.email {
+        Some(settings) if is_email => {
+            email::validate(settings).map_err(|error| ApiError::Invalid(error.to_string()))?;
+        }
+        Some(_) => return invalid("addresses and a user require the payload email"),
+        None if is_email => return invalid("an email needs a sender and at least one recipient"),
+        None => {}
+    }
+    if (is_email || format == NotificationFormat::Heartbeat) && !endpoint.signing_secret.is_empty()
+    {
+        return invalid("only webhooks are signed: omit the signing secret");
+    }
+    endpoint.validate().map_err(|error| ApiError::Invalid(error.to_string()))
 }
 
 pub(crate) async fn list(
@@ -117,8 +147,8 @@ pub(crate) async fn test(
             created_at: Some(context.clock.now().into()),
             kind: NotificationTarget::NOUN.into(),
             name: target.name().into(),
-            stack: String::new(),
             message: "this is a test".into(),
+            ..Notification::default()
         };
         target.pending.insert(0, notification);
         Ok(tx.update(target)?)

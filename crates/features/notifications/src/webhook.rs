@@ -1,16 +1,17 @@
-//! Sends notifications as HTTP requests, in the formats of docs/how-to/notifications.md.
+//! Sends notifications as HTTP requests, in the formats of docs/how-to/notifications.md. Names and
+//! causes can contain any text, so every format keeps them from becoming markup or mentions.
 
 use std::time::Duration;
 
 use aws_lc_rs::hmac;
-use futures::future::BoxFuture;
-use serde::Serialize;
-use swarm_api::{Notification, NotificationFormat, NotificationTarget};
+use serde_json::{Value, json};
+use swarm_api::sanitize::truncate_middle;
+use swarm_api::{Notification, NotificationFormat, WebhookEndpoint};
 use swarm_docker_types::time::rfc3339;
 use swarm_http_client::header::CONTENT_TYPE;
 use swarm_http_client::{Client, Options, StatusCode, Tls};
 
-use crate::{SendError, WebhookSender};
+use crate::SendError;
 
 /// Maximum duration of one request.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -18,116 +19,107 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// retried.
 const PERMANENT_STATUSES: [StatusCode; 3] =
     [StatusCode::BAD_REQUEST, StatusCode::PAYLOAD_TOO_LARGE, StatusCode::UNPROCESSABLE_ENTITY];
+/// Discord rejects a message of more than 2,000 characters, including the code fence.
+const MAX_DISCORD_LEN: usize = 1_900;
 
-/// Implementation of [`WebhookSender`]. Notifications are rare, so it keeps no connections.
-pub struct HttpSender {
-    /// Identifies the cluster in notifications of the JSON format.
-    pub cluster_id: String,
-}
+/// Makes one request to the URL of `endpoint`.
+pub(crate) async fn send(
+    endpoint: &WebhookEndpoint,
+    format: NotificationFormat,
+    notification: &Notification,
+    cluster_id: &str,
+) -> Result<(), SendError> {
+    let options = Options { tls: Tls::trusting(endpoint.ca_pem.clone()), ..Options::default() };
+    let client = Client::new(&endpoint.url, options).map_err(SendError::unavailable)?;
 
-#[derive(Serialize)]
-#[serde(untagged)]
-enum Body<'a> {
-    Json {
-        id: &'a str,
-        event: &'a str,
-        time: String,
-        cluster: &'a str,
-        kind: &'a str,
-        name: &'a str,
-        stack: &'a str,
-        message: &'a str,
-        text: String,
-    },
-    Slack {
-        text: String,
-    },
-    Discord {
-        content: String,
-        allowed_mentions: AllowedMentions,
-    },
-}
+    // Healthchecks accepts any method, but version 1 of Uptime Kuma only GET.
+    let request = if format == NotificationFormat::Heartbeat {
+        client.get(&endpoint.url)
+    } else {
+        let (content_type, body) = render(format, notification, cluster_id);
+        let mut request = client
+            .post(&endpoint.url)
+            .header(CONTENT_TYPE, content_type)
+            .header("x-swarm-event", notification.event().name())
+            .header("x-swarm-delivery", &notification.id);
+        if !endpoint.signing_secret.is_empty() {
+            request =
+                request.header("x-swarm-signature-256", sign(&endpoint.signing_secret, &body));
+        }
+        request.body(body)
+    };
 
-/// The kinds of mentions that Discord acts on. Task errors can contain any text, so none are
-/// allowed.
-#[derive(Serialize)]
-struct AllowedMentions {
-    parse: [&'static str; 0],
-}
+    let status = request.timeout(TIMEOUT).send().await.map_err(SendError::unavailable)?.status();
+    if status.is_success() {
+        return Ok(());
+    }
 
-impl HttpSender {
-    /// Returns the content type and body of a request.
-    fn render(
-        &self,
-        format: NotificationFormat,
-        notification: &Notification,
-    ) -> serde_json::Result<(&'static str, Vec<u8>)> {
-        let text = notification.summary();
-        let body = match format {
-            NotificationFormat::Text => {
-                return Ok(("text/plain; charset=utf-8", text.into_bytes()));
-            }
-            // Slack interprets angle brackets as links and mentions.
-            NotificationFormat::Slack => Body::Slack {
-                text: text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;"),
-            },
-            NotificationFormat::Discord => {
-                Body::Discord { content: text, allowed_mentions: AllowedMentions { parse: [] } }
-            }
-            NotificationFormat::Json => Body::Json {
-                id: &notification.id,
-                event: notification.event().name(),
-                time: rfc3339(notification.created_at.as_ref()),
-                cluster: &self.cluster_id,
-                kind: &notification.kind,
-                name: &notification.name,
-                stack: &notification.stack,
-                message: &notification.message,
-                text,
-            },
-        };
-        Ok(("application/json", serde_json::to_vec(&body)?))
+    let message = format!("the receiver responded with {status}");
+    if PERMANENT_STATUSES.contains(&status) {
+        Err(SendError::Rejected(message))
+    } else {
+        Err(SendError::Unavailable(message))
     }
 }
 
-impl WebhookSender for HttpSender {
-    fn send<'a>(
-        &'a self,
-        target: &'a NotificationTarget,
-        notification: &'a Notification,
-    ) -> BoxFuture<'a, Result<(), SendError>> {
-        Box::pin(async move {
-            let endpoint = target.endpoint.clone().unwrap_or_default();
-            let rendered = self.render(target.format(), notification);
-            let (content_type, body) =
-                rendered.map_err(|error| SendError::Rejected(error.to_string()))?;
+/// Returns the content type and body of a request.
+fn render(
+    format: NotificationFormat,
+    notification: &Notification,
+    cluster_id: &str,
+) -> (&'static str, Vec<u8>) {
+    let text = notification.text();
+    let body = match format {
+        NotificationFormat::Text | NotificationFormat::Email | NotificationFormat::Heartbeat => {
+            return ("text/plain; charset=utf-8", text.into_bytes());
+        }
+        NotificationFormat::Slack => slack(&text),
+        NotificationFormat::Discord => discord(&text),
+        NotificationFormat::Teams => teams(&text),
+        NotificationFormat::Json => json!({
+            "id": notification.id,
+            "event": notification.event().name(),
+            "code": notification.code,
+            "time": rfc3339(notification.created_at.as_ref()),
+            "cluster": cluster_id,
+            "kind": notification.kind,
+            "name": notification.name,
+            "stack": notification.stack,
+            "node": notification.node,
+            "message": notification.message,
+            "remedy": notification.remedy,
+            "text": text,
+        }),
+    };
+    ("application/json", body.to_string().into_bytes())
+}
 
-            let options = Options { tls: Tls::trusting(endpoint.ca_pem), ..Options::default() };
-            let client = Client::new(&endpoint.url, options).map_err(unavailable)?;
-            let mut request = client
-                .post(&endpoint.url)
-                .timeout(TIMEOUT)
-                .header(CONTENT_TYPE, content_type)
-                .header("x-swarm-event", notification.event().name())
-                .header("x-swarm-delivery", &notification.id);
-            if !endpoint.signing_secret.is_empty() {
-                request =
-                    request.header("x-swarm-signature-256", sign(&endpoint.signing_secret, &body));
-            }
+/// Slack interprets angle brackets as links and mentions even without its markup.
+fn slack(text: &str) -> Value {
+    let text = text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
+    json!({ "text": text, "mrkdwn": false })
+}
 
-            let status = request.body(body).send().await.map_err(unavailable)?.status();
-            if status.is_success() {
-                return Ok(());
-            }
+/// Discord has no switch for its markup, but shows a code block as it is.
+fn discord(text: &str) -> Value {
+    let mut text = text.replace('`', "'");
+    truncate_middle(&mut text, MAX_DISCORD_LEN);
+    json!({ "content": format!("```\n{text}\n```"), "allowed_mentions": { "parse": [] } })
+}
 
-            let message = format!("the receiver responded with {status}");
-            if PERMANENT_STATUSES.contains(&status) {
-                Err(SendError::Rejected(message))
-            } else {
-                Err(SendError::Unavailable(message))
-            }
-        })
-    }
+/// The webhooks of Teams' Workflows take an Adaptive Card. A `TextRun`, unlike a `TextBlock`, has no
+/// Markdown: <https://learn.microsoft.com/en-us/adaptive-cards/schema-explorer/text-run>.
+fn teams(text: &str) -> Value {
+    let block = |line: &str| json!({ "type": "RichTextBlock", "inlines": [{ "type": "TextRun", "text": line }] });
+    let body: Vec<Value> = text.lines().map(block).collect();
+    json!({
+        "type": "message",
+        "attachments": [{
+            "contentType": "application/vnd.microsoft.card.adaptive",
+            "contentUrl": null,
+            "content": { "type": "AdaptiveCard", "version": "1.2", "body": body },
+        }],
+    })
 }
 
 /// Returns the signature of a body in the format of GitHub's `X-Hub-Signature-256`.
@@ -136,13 +128,22 @@ fn sign(secret: &str, body: &[u8]) -> String {
     format!("sha256={}", hex::encode(hmac::sign(&key, body)))
 }
 
-fn unavailable(error: swarm_http_client::Error) -> SendError {
-    SendError::Unavailable(error.to_string())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const MARKUP: &str = "<!here> @everyone ```[a](https://example.com)";
+
+    fn body(format: NotificationFormat, message: &str) -> Value {
+        let notification = Notification {
+            kind: "service".into(),
+            name: "web".into(),
+            message: message.into(),
+            remedy: "act".into(),
+            ..Notification::default()
+        };
+        serde_json::from_slice(&render(format, &notification, "c").1).unwrap()
+    }
 
     #[test]
     fn signature_matches_rfc_4231() {
@@ -151,18 +152,28 @@ mod tests {
     }
 
     #[test]
-    fn chat_formats_disable_mentions() {
-        let (kind, name, message) = ("service".into(), "web".into(), "<!here> @everyone".into());
-        let notification = Notification { kind, name, message, ..Notification::default() };
-        let sender = HttpSender { cluster_id: String::new() };
-        let render =
-            |format| String::from_utf8(sender.render(format, &notification).unwrap().1).unwrap();
+    fn chat_formats_keep_text_as_text() {
+        let slack = body(NotificationFormat::Slack, "<!here>");
         assert_eq!(
-            render(NotificationFormat::Slack),
-            r#"{"text":"service web: &lt;!here&gt; @everyone"}"#
+            slack,
+            json!({"text": "service web: &lt;!here&gt;\nRemedy: act", "mrkdwn": false})
         );
-        assert!(
-            render(NotificationFormat::Discord).ends_with(r#""allowed_mentions":{"parse":[]}}"#)
-        );
+
+        let discord = body(NotificationFormat::Discord, MARKUP);
+        assert_eq!(discord["allowed_mentions"], json!({"parse": []}));
+        assert_eq!(discord["content"].as_str().unwrap().matches("```").count(), 2);
+
+        let teams = body(NotificationFormat::Teams, MARKUP);
+        let blocks = &teams["attachments"][0]["content"]["body"];
+        let run = json!({"type": "TextRun", "text": format!("service web: {MARKUP}")});
+        assert_eq!(blocks[0]["inlines"], json!([run]));
+        assert_eq!(blocks[1]["inlines"][0]["text"], "Remedy: act");
+    }
+
+    #[test]
+    fn long_message_fits_discord() {
+        let discord = body(NotificationFormat::Discord, &"x".repeat(3_000));
+        let content = discord["content"].as_str().unwrap();
+        assert!(content.len() <= 2_000 && content.contains("Remedy: act"));
     }
 }

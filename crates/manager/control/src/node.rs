@@ -1,6 +1,7 @@
 //! Node handlers: labels, availability, desired role and removal. `membership` reconciles the
 //! actual role.
 
+pub mod absence;
 pub mod problems;
 mod rpc;
 
@@ -104,11 +105,8 @@ pub async fn update(
 
             let was_drained = node.availability() == NodeAvailability::Drain;
             let new_spec = node.spec.insert(spec);
-            if was_drained
-                && new_spec.availability() != NodeAvailability::Drain
-                && let Some(annotations) = &mut new_spec.annotations
-            {
-                annotations.labels.remove(swarm_api::volume::MAINTENANCE_LABEL);
+            if was_drained && new_spec.availability() != NodeAvailability::Drain {
+                new_spec.set_maintenance(false);
             }
 
             context.set_expected_version(tx.view(), &mut node, request.version);

@@ -97,7 +97,12 @@ pub fn secret(mut secret: Secret) -> Secret {
 
 /// Removes the endpoint of a notification target, and the state that only the leader uses.
 pub fn notification_target(target: &NotificationTarget) -> NotificationTarget {
-    NotificationTarget { endpoint: None, known_events: Vec::new(), ..target.clone() }
+    NotificationTarget {
+        endpoint: None,
+        known_events: Vec::new(),
+        incidents: Vec::new(),
+        ..target.clone()
+    }
 }
 
 /// Removes the private keys and challenge responses of a certificate. Its failure is kept only if

@@ -93,6 +93,6 @@ pub(crate) fn term_controllers(features: Features, problems: ProblemList) -> Ter
     Arc::new(move |term, controllers| {
         controllers.add(Monitor::new(problems.clone()));
         controllers.add(PolicyTransitions { context: features.core().context.clone() });
-        features.add_leader_controllers(term, controllers);
+        features.add_leader_controllers(term, problems.checks.clone(), controllers);
     })
 }

@@ -47,7 +47,7 @@ impl TestManager {
             scanner: Arc::new(Offline),
             registries: Arc::new(Offline),
             syncer: watch::channel(None).1,
-            webhooks: Arc::new(Offline),
+            notifier: Arc::new(Offline),
         };
         let config = ManagerConfig {
             credentials: credentials.clone(),

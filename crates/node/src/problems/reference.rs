@@ -18,9 +18,10 @@ This page is generated from the registered checks. `swarmctl doctor`, the web UI
 
 The severities `error`, `warning` and `unknown` make `doctor` fail, and a `note` does not. An
 `event` may be over, so only notifications report it. A problem that is checked on demand needs
-probes, which only `doctor` and the web UI run.
+probes, which only `doctor` and the web UI run. All other problems except notes are notified, and
+`--event` selects those of a group.
 
-| Code | Severity | Checked | Notification | Description |
+| Code | Severity | Checked | Event group | Description |
 |---|---|---|---|---|
 ";
 
@@ -30,7 +31,6 @@ async fn page_lists_each_code_once() {
     kinds.extend([(NODE_CLONED, Depth::Checks), (CLUSTER_REVERTED, Depth::Checks)]);
     kinds.extend(PEER_KINDS.map(|kind| (kind, Depth::ChecksAndProbes)));
     kinds.extend(super::node_kinds());
-    assert!(kinds.iter().all(|(kind, _)| kind.event.is_none()), "nodes cannot notify");
 
     let fixture = TestManager::start().await;
     kinds.extend(fixture.manager.problem_kinds());
@@ -43,13 +43,17 @@ async fn page_lists_each_code_once() {
         assert!(rows.insert(code, row(kind, depth)).is_none(), "duplicate code {code}");
     }
 
+    for code in EventType::GROUPS.into_iter().flat_map(|(_, codes)| codes) {
+        assert!(rows.contains_key(code), "an event selects the unknown code {code}");
+    }
+
     let page = HEADER.to_owned() + &rows.into_values().collect::<String>();
     expect_file!["../../../../docs/reference/problems.md"].assert_eq(&page);
 }
 
 fn row(kind: Kind, depth: Depth) -> String {
-    let Kind { code, severity, description, event } = kind;
+    let Kind { code, severity, description } = kind;
     let checked = if depth == Depth::Checks { "always" } else { "on demand" };
-    let event = event.map_or("", EventType::name);
+    let event = EventType::group_of(code).map_or("", EventType::name);
     format!("| `{code}` | {} | {checked} | {event} | {description} |\n", severity.name())
 }

@@ -55,6 +55,9 @@ impl SecretValues {
         self.add_all(view.identity_providers().map(|(_, provider)| &provider.client_secret));
         for endpoint in view.all::<NotificationTarget>().flat_map(|target| &target.endpoint) {
             self.add_all([&endpoint.url, &endpoint.signing_secret]);
+            if let Some(email) = &endpoint.email {
+                self.add_all([&email.password]);
+            }
         }
 
         for service in view.all::<Service>() {

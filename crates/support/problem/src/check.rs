@@ -83,13 +83,6 @@ impl<S: Clone + Send + Sync + 'static> Checks<S> {
         self.probes.push((Arc::new(probe), source));
     }
 
-    /// Returns the checks that can cause a notification.
-    pub fn notifying(&self) -> Self {
-        let mut checks = self.checks.clone();
-        checks.retain(|(_, source)| source.kinds.iter().any(|kind| kind.event.is_some()));
-        Self { checks, probes: Vec::new() }
-    }
-
     /// Returns the declared kinds, each with the depth that finds it.
     pub fn kinds(&self) -> Vec<(Kind, Depth)> {
         let mut kinds = Vec::new();

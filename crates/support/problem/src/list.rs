@@ -7,7 +7,11 @@ use crate::{Object, Problem, Severity};
 /// Removes past events, and the problems that another one explains.
 pub fn root_causes(mut problems: Vec<Problem>) -> Vec<Problem> {
     problems.retain(|problem| problem.severity() != Severity::Event);
+    unexplained(problems)
+}
 
+/// Removes the problems that another one, or an event, explains.
+pub fn unexplained(problems: Vec<Problem>) -> Vec<Problem> {
     // Hiding spreads from the roots, so problems that only blame each other stay visible.
     let all = Causes::of(&problems);
     let (mut dependents, mut visible): (Vec<_>, Vec<_>) =
@@ -29,7 +33,7 @@ struct Causes(HashSet<[String; 3]>);
 impl Causes {
     fn of(problems: &[Problem]) -> Self {
         let mut keys = HashSet::new();
-        for problem in problems.iter().filter(|problem| problem.is_unhealthy()) {
+        for problem in problems.iter().filter(|problem| problem.severity() != Severity::Note) {
             keys.insert([
                 problem.node_id.clone(),
                 problem.code.clone(),

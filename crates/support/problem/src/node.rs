@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use swarm_api::Node;
 use swarm_api::id::Id;
 use swarm_api::time::UnixTime;
-use swarm_api::{EventType, Node};
 
 use crate::report::{MAX_TEXT_LEN, single_line};
 use crate::{Kind, Object, Problem, Severity, list};
@@ -22,8 +22,7 @@ const MAX_PER_CODE: usize = 10;
 const MAX_NAME_LEN: usize = 200;
 
 pub const NODE_DOWN: Kind =
-    Kind::new("node-down", Severity::Error, "The managers receive no heartbeats from a node.")
-        .notifies(EventType::NodeDown);
+    Kind::new("node-down", Severity::Error, "The managers receive no heartbeats from a node.");
 pub const NODE_CLONED: Kind = Kind::new(
     "node-cloned",
     Severity::Error,
@@ -51,7 +50,7 @@ pub fn outgoing(problems: Vec<Problem>) -> Vec<Problem> {
 }
 
 /// Bounds and escapes the problems received at `now` from the authenticated node `node_id`. They
-/// cannot refer to a stored object or cause a notification.
+/// cannot refer to a stored object, or be new occurrences, which are notified at once.
 pub fn incoming(problems: &[Problem], node_id: &Id<Node>, now: UnixTime) -> Vec<Problem> {
     let mut accepted = Vec::new();
     for problem in problems.iter().take(MAX_PROBLEMS) {
@@ -88,7 +87,7 @@ mod tests {
             node_id: "m1".into(),
             object: Some(Object { id: "m1".into(), ..Object::default() }),
             cause: "\x1b\n".repeat(MAX_TEXT_LEN),
-            event: Some(EventType::NodeDown.into()),
+            occurrence: "1".into(),
             ..Problem::default()
         };
 
@@ -97,8 +96,8 @@ mod tests {
         assert_eq!(accepted.len(), MAX_PROBLEMS);
         let problem = &accepted[0];
         assert_eq!(
-            (problem.node_id.as_str(), problem.object_id(), problem.event),
-            ("w1", "", None)
+            (problem.node_id.as_str(), problem.object_id(), problem.occurrence.as_str()),
+            ("w1", "", "")
         );
         assert!(problem.cause.len() <= MAX_TEXT_LEN && !problem.cause.contains(char::is_control));
     }

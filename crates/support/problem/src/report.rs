@@ -34,7 +34,6 @@ impl Report {
             object: Some(object),
             cause: single_line(cause.as_ref(), MAX_TEXT_LEN),
             remedy: single_line(remedy.as_ref(), MAX_TEXT_LEN),
-            event: kind.event.map(i32::from),
             ..Problem::default()
         });
         Entry(&mut self.problems[index])
@@ -70,13 +69,14 @@ impl Entry<'_> {
         self
     }
 
-    /// Distinguishes the problem from earlier ones of its object, so that it is notified again.
+    /// Distinguishes the problem from earlier ones of its object, so that each is notified at once.
     pub fn occurrence(self, occurrence: impl ToString) -> Self {
         self.0.occurrence = occurrence.to_string();
         self
     }
 
-    /// Sets the cause for support bundles, if the real one quotes commands, files or their output.
+    /// Sets the cause for support bundles and notifications, if the real one quotes commands, files
+    /// or their output.
     pub fn redacted(self, cause: impl Into<String>) -> Self {
         self.0.redacted_cause = Some(cause.into());
         self

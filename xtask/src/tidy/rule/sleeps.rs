@@ -5,7 +5,11 @@ use crate::tidy::source::Source;
 use crate::tidy::violation::Violation;
 
 /// Tests whose fixtures also run in simulated time.
-const SIMULATED_PATHS: [&str; 2] = ["tests/sim/src/", "crates/manager/controller/src/tests.rs"];
+const SIMULATED_PATHS: [&str; 3] = [
+    "tests/sim/src/",
+    "crates/features/notifications/src/tests.rs",
+    "crates/manager/controller/src/tests.rs",
+];
 
 pub fn check(source: &Source) -> Vec<Violation> {
     if SIMULATED_PATHS.iter().any(|path| source.path.starts_with(path)) {

@@ -93,6 +93,7 @@ fn redacted_fields() -> Vec<(&'static str, String)> {
         UpdateConfigDataRequest.data,
         WebhookEndpoint.url,
         WebhookEndpoint.signing_secret,
+        EmailSettings.password,
         IssuedCertificate.key_pem,
         AcmeOrder.key_pem,
         CertificateAssignment.key_pem,

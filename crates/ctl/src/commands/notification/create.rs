@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result};
 use clap::Args;
-use swarm_api::{EventType, NotificationFormat, WebhookEndpoint};
+use swarm_api::{EmailSettings, EventType, NotificationFormat, WebhookEndpoint};
 use swarm_rpc::CreateNotificationTargetRequest;
 
 use crate::client::{Client, call};
@@ -11,14 +11,27 @@ use crate::output;
 
 #[derive(Args, Debug)]
 pub struct CreateFlags {
-    /// Events to send: deploy-failed, rollback, backup-failed, standby-outdated,
+    /// Send only these groups of problems: deploy-failed, rollback, backup-failed, standby-outdated,
     /// volume-failed-over, node-down, job-failed, auto-update-failed, certificate-failed or
-    /// critical-vulnerability (default: all)
+    /// critical-vulnerability (default: all problems)
     #[arg(long, value_name = "EVENT", value_delimiter = ',', value_parser = parse_event)]
     event: Vec<EventType>,
-    /// Format of the request body: json, slack, discord or text
-    #[arg(long, value_name = "PAYLOAD", default_value = "json", value_parser = parse_payload)]
-    payload: NotificationFormat,
+    /// Format of the messages: json, slack, discord, teams, text or email. With heartbeat, the URL
+    /// is requested every minute instead (default: email with --to, or else json)
+    #[arg(long, value_name = "PAYLOAD", value_parser = parse_payload)]
+    payload: Option<NotificationFormat>,
+    /// Recipient of the emails (repeatable)
+    #[arg(long, value_name = "ADDRESS", requires = "from")]
+    to: Vec<String>,
+    /// Sender of the emails
+    #[arg(long, value_name = "ADDRESS", requires = "to")]
+    from: Option<String>,
+    /// Sign in to the mail server with this name
+    #[arg(long, value_name = "LOGIN", requires_all = ["to", "smtp_password_file"])]
+    smtp_user: Option<String>,
+    /// Read the password of --smtp-user from a file, or from stdin with "-"
+    #[arg(long, value_name = "FILE", requires = "smtp_user")]
+    smtp_password_file: Option<String>,
     /// Sign requests with the HMAC key in a file, or on stdin with "-"
     #[arg(long, value_name = "FILE")]
     secret_file: Option<String>,
@@ -28,7 +41,8 @@ pub struct CreateFlags {
     /// Name of the target
     #[arg(value_name = "NAME")]
     name: String,
-    /// HTTP or HTTPS URL, or "-" to read a URL that contains a token from stdin
+    /// HTTP or HTTPS URL, or "-" to read a URL that contains a token from stdin. For email,
+    /// smtp://HOST:PORT with STARTTLS, or smtps://HOST:PORT
     #[arg(value_name = "URL")]
     url: String,
 }
@@ -43,10 +57,17 @@ impl CreateFlags {
             None => String::new(),
         };
 
+        let password = read_secret(self.smtp_password_file.as_deref()).await?;
+        let user = self.smtp_user.unwrap_or_default();
+        let to = self.to;
+        let email = self.from.map(|from| EmailSettings { from, to, user, password });
+        let default_format =
+            if email.is_some() { NotificationFormat::Email } else { NotificationFormat::Json };
+
         let request = CreateNotificationTargetRequest {
             name: self.name.clone(),
-            endpoint: Some(WebhookEndpoint { url, signing_secret, ca_pem }),
-            format: self.payload.into(),
+            endpoint: Some(WebhookEndpoint { url, signing_secret, ca_pem, email }),
+            format: self.payload.unwrap_or(default_format).into(),
             events: self.event.into_iter().map(Into::into).collect(),
         };
         call!(client, create_notification_target, request)?;
@@ -55,7 +76,7 @@ impl CreateFlags {
 }
 
 fn parse_event(text: &str) -> Result<EventType> {
-    let all = EventType::SELECTABLE;
+    let all = EventType::GROUPS.map(|(group, _)| group);
     all.into_iter()
         .find(|event| event.name() == text)
         .with_context(|| format!("expected one of {}", all.map(EventType::name).join(", ")))

@@ -4,8 +4,8 @@ use std::time::SystemTime;
 
 use anyhow::Result;
 use clap::Args;
+use swarm_api::NotificationTarget;
 use swarm_api::object::Stored;
-use swarm_api::{EventType, NotificationTarget};
 use swarm_docker_types::display::format_ago;
 use swarm_rpc::ListNotificationTargetsRequest;
 
@@ -39,12 +39,11 @@ impl LsFlags {
 }
 
 fn row(target: &NotificationTarget, now: SystemTime) -> Record {
-    let events: Vec<&str> = target.events().map(EventType::name).collect();
     Record::new()
         .set("Name", target.name())
         .set("Receiver", &target.origin)
         .set("Payload", target.format().name())
-        .set("Events", if events.is_empty() { "all".into() } else { events.join(",") })
+        .set("Events", target.event_names().join(","))
         .set("Pending", target.pending.len().to_string())
         .set("Delivered", target.delivered.to_string())
         .set("Dropped", target.dropped.to_string())

@@ -3,7 +3,7 @@
 use prost_types::Timestamp;
 use swarm_api::object::Stored;
 use swarm_api::time::UnixTime;
-use swarm_api::{Certificate, CertificateIssuer, CertificateProblem, EventType};
+use swarm_api::{Certificate, CertificateIssuer, CertificateProblem};
 use swarm_problem::{Check, Kind, Object, Report, Severity};
 use swarm_raft_store::View;
 
@@ -16,14 +16,12 @@ const CERTIFICATE_INVALID: Kind = Kind::new(
     "certificate-invalid",
     Severity::Error,
     "Clients reject the certificate of a route: it is outside its validity period or was not issued.",
-)
-.notifies(EventType::CertificateFailed);
+);
 const CERTIFICATE_NOT_RENEWED: Kind = Kind::new(
     "certificate-not-renewed",
     Severity::Warning,
     "The certificate of a route is still valid, but has not been renewed.",
-)
-.notifies(EventType::CertificateFailed);
+);
 const CERTIFICATE_DELAYED: Kind = Kind::new(
     "certificate-delayed",
     Severity::Warning,

@@ -1,7 +1,7 @@
 //! Reports the services whose last check for a new image failed.
 
+use swarm_api::Service;
 use swarm_api::time::UnixTime;
-use swarm_api::{EventType, Service};
 use swarm_problem::{Check, Kind, Object, Report, Severity};
 use swarm_raft_store::View;
 
@@ -9,8 +9,7 @@ const AUTO_UPDATE_FAILED: Kind = Kind::new(
     "auto-update-failed",
     Severity::Warning,
     "A new image of a service cannot be looked up or deployed.",
-)
-.notifies(EventType::AutoUpdateFailed);
+);
 
 pub(crate) struct ImageUpdates;
 

@@ -7,9 +7,7 @@ use swarm_api::id::Id;
 use swarm_api::object::Stored;
 use swarm_api::stack::stack_of;
 use swarm_api::time::UnixTime;
-use swarm_api::{
-    DeployOutcome, DeployResult, EventType, RunState, Service, Stack, Task, TaskState, slot,
-};
+use swarm_api::{DeployOutcome, DeployResult, RunState, Service, Stack, Task, TaskState, slot};
 use swarm_problem::{Check, Kind, Object, Report, Severity};
 use swarm_raft_store::View;
 use swarm_spec::volume_credentials::REDACTED;
@@ -328,14 +326,12 @@ pub(crate) fn remedy_for(view: &View, service: &Service, task_id: &str) -> Strin
 }
 
 pub const JOB_FAILED: Kind =
-    Kind::new("job-failed", Severity::Error, "The last run of a job failed.")
-        .notifies(EventType::JobFailed);
+    Kind::new("job-failed", Severity::Error, "The last run of a job failed.");
 const EARLIER_JOB_RUN_FAILED: Kind = Kind::new(
     "earlier-job-run-failed",
     Severity::Event,
     "A run of a job failed, and another has started since.",
-)
-.notifies(EventType::JobFailed);
+);
 
 const JOB_RUN_BLOCKING: Kind = Kind::new(
     "job-run-blocking",
@@ -357,8 +353,13 @@ impl Check<View> for JobRuns {
             check_blocking_run(view, service, report);
 
             let Some(status) = &service.job_status else { continue };
+            // The start of the next scheduled run is no evidence that the job works again.
+            let last = status.runs.iter().rfind(|run| {
+                service.schedule().is_none()
+                    || matches!(run.state(), RunState::Complete | RunState::Failed)
+            });
             for run in status.runs.iter().filter(|run| run.state() == RunState::Failed) {
-                let is_last = status.runs.last() == Some(run);
+                let is_last = last == Some(run);
                 let kind = if is_last { JOB_FAILED } else { EARLIER_JOB_RUN_FAILED };
                 let mut cause = format!("run {} failed: {}", run.iteration, run.message);
                 let mut task_id = "";
@@ -376,15 +377,13 @@ impl Check<View> for JobRuns {
     }
 }
 
-const DEPLOY_FAILED: Kind = Kind::new(
+pub(crate) const DEPLOY_FAILED: Kind = Kind::new(
     "deploy-failed",
     Severity::Event,
     "The update of a service was paused, or its tasks kept failing, found no node or did not answer.",
-)
-.notifies(EventType::DeployFailed);
-const SERVICE_ROLLED_BACK: Kind =
-    Kind::new("service-rolled-back", Severity::Event, "A service was rolled back.")
-        .notifies(EventType::Rollback);
+);
+pub(crate) const SERVICE_ROLLED_BACK: Kind =
+    Kind::new("service-rolled-back", Severity::Event, "A service was rolled back.");
 
 /// Reports failed deployments and rollbacks.
 pub struct Deployments;
@@ -405,20 +404,37 @@ impl Check<View> for Deployments {
                 }
                 report
                     .add(&SERVICE_ROLLED_BACK, Object::of(service), cause, remedy(service))
+                    .log_of(&failed.task_id)
+                    .redacted("it was rolled back to its previous version")
                     .occurrence(status.started_index);
             }
 
-            if let Some(cause) = deploy_failure(view, service, now) {
-                report
-                    .add(&DEPLOY_FAILED, Object::of(service), cause, remedy(service))
-                    .occurrence(service.spec_version);
-            }
+            check_deployment(view, service, now, report);
         }
     }
 }
 
-/// Returns the reason why the current spec of a service will not converge without intervention.
-fn deploy_failure(view: &View, service: &Service, now: UnixTime) -> Option<String> {
+fn check_deployment(view: &View, service: &Service, now: UnixTime, report: &mut Report) {
+    let Some(DeployOutcome { reason, task_id, .. }) = deploy_failure(view, service, now) else {
+        return;
+    };
+
+    // A later crash loop needs a notification too, but the release is not to blame.
+    let (cause, summary) = if has_version_worked(view, service, now) {
+        (outcome::describe_incident(&reason), "it has stopped working")
+    } else {
+        (reason, "its deployment has failed")
+    };
+    report
+        .add(&DEPLOY_FAILED, Object::of(service), cause, remedy_for(view, service, &task_id))
+        .log_of(&task_id)
+        .redacted(summary)
+        .occurrence(service.spec_version);
+}
+
+/// Returns the outcome of the current spec of a service if it will not converge without
+/// intervention.
+fn deploy_failure(view: &View, service: &Service, now: UnixTime) -> Option<DeployOutcome> {
     // A run that has ended has a separate notification.
     let has_run_ended = service.latest_run().is_some_and(|run| run.state() != RunState::Active);
     if has_run_ended || service.is_one_off() {
@@ -439,13 +455,7 @@ fn deploy_failure(view: &View, service: &Service, now: UnixTime) -> Option<Strin
     }
 
     let outcome = outcome::of_service(view, service, now);
-    if outcome.result() != DeployResult::Failed {
-        return None;
-    }
-
-    // A later crash loop needs a notification too, but the release is not to blame.
-    let is_incident = has_version_worked(view, service, now);
-    Some(if is_incident { outcome::describe_incident(&outcome.reason) } else { outcome.reason })
+    (outcome.result() == DeployResult::Failed).then_some(outcome)
 }
 
 fn check_blocking_run(view: &View, service: &Service, report: &mut Report) {

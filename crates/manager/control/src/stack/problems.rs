@@ -4,7 +4,7 @@ use swarm_api::id::Id;
 use swarm_api::object::Stored;
 use swarm_api::quota::Resource;
 use swarm_api::time::UnixTime;
-use swarm_api::{EventType, Service, Stack, StackQuotaStatus};
+use swarm_api::{Service, Stack, StackQuotaStatus};
 use swarm_problem::{Check, Kind, Object, Report, Severity};
 use swarm_raft_store::View;
 
@@ -12,7 +12,8 @@ use super::outcome;
 use crate::operator::quota;
 use crate::service::causes::{FAULTS, REQUESTS_FAILING};
 use crate::service::problems::{
-    CRASH_LOOP, JOB_FAILED, SERVICE_DEGRADED, UPDATE_PAUSED, UPDATE_PENDING, remedy_for,
+    CRASH_LOOP, DEPLOY_FAILED, JOB_FAILED, SERVICE_DEGRADED, SERVICE_ROLLED_BACK, UPDATE_PAUSED,
+    UPDATE_PENDING, remedy_for,
 };
 use crate::service::symptoms::{PORT_CLOSED, ROUTE_UNANSWERED};
 
@@ -22,7 +23,7 @@ pub const REVISION_FAILED: Kind = Kind::new(
     "The latest revision of a stack has failed or was rolled back.",
 );
 
-/// Reports the stacks whose latest revision has failed. The service that failed has notified it.
+/// Reports the stacks whose latest revision has failed.
 pub struct FailedRevisions;
 
 impl Check<View> for FailedRevisions {
@@ -67,6 +68,10 @@ fn check_latest_revision(view: &View, stack: &Stack, report: &mut Report) {
     ] {
         entry = entry.caused_by(&kind, &failed.service_id);
     }
+    // Only notifications have these events.
+    for kind in [DEPLOY_FAILED, SERVICE_ROLLED_BACK] {
+        entry = entry.caused_by(&kind, &failed.service_id);
+    }
 
     // Tasks that fail their requests keep running, so their problems explain the revision.
     let service = view.get::<Service>(Id::new(&failed.service_id));
@@ -81,8 +86,7 @@ const STACK_ROLLED_BACK: Kind = Kind::new(
     "stack-rolled-back",
     Severity::Event,
     "A stack was rolled back to an earlier revision.",
-)
-.notifies(EventType::Rollback);
+);
 
 /// Reports each retained revision that a rollback has created.
 pub struct Rollbacks;

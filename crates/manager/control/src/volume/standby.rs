@@ -6,7 +6,9 @@ use swarm_access::error::ApiError;
 use swarm_api::id::Id;
 use swarm_api::object::Stored;
 use swarm_api::time::{UnixTime, to_std_or};
-use swarm_api::{EventType, Node, Standby, Volume, VolumeOperation, VolumeOperationKind, duration};
+use swarm_api::{
+    Node, Standby, Volume, VolumeOperation, VolumeOperationKind, VolumePhase, duration,
+};
 use swarm_orchestrator::volume::failover::{
     check_fencing, describe_loss, failed_attempt, standby_copy,
 };
@@ -17,14 +19,12 @@ use swarm_rpc::{FailoverVolumeRequest, VolumeOperationResponse};
 use super::{lookup, operation};
 use crate::context::ControlContext;
 
-const STANDBY_OUTDATED: Kind = Kind::new(
+pub(crate) const STANDBY_OUTDATED: Kind = Kind::new(
     "standby-outdated",
     Severity::Warning,
     "The standby copy of a volume is older than its max-loss, or cannot be created.",
-)
-.notifies(EventType::StandbyOutdated);
-// It sends no notification, because a deployment during a refresh is enough to cause it.
-const STANDBY_FAILING: Kind = Kind::new(
+);
+pub(crate) const STANDBY_FAILING: Kind = Kind::new(
     "standby-failing",
     Severity::Warning,
     "The standby copy of a volume cannot be updated or used, but is still within its max-loss.",
@@ -33,8 +33,7 @@ const VOLUME_FAILED_OVER: Kind = Kind::new(
     "volume-failed-over",
     Severity::Warning,
     "A volume has failed over, and its previous copy has writes that the current one lacks.",
-)
-.notifies(EventType::VolumeFailedOver);
+);
 
 /// Starts a failover to the standby copy.
 pub async fn fail_over(
@@ -130,7 +129,7 @@ fn check_kept_copies(view: &View, volume: &Volume, report: &mut Report) {
         }
     }
 
-    let cause = match hosts[..] {
+    let mut cause = match hosts[..] {
         [] => return,
         [host] => {
             format!(
@@ -143,6 +142,13 @@ fn check_kept_copies(view: &View, volume: &Volume, report: &mut Report) {
             hosts.join(", ")
         ),
     };
+    let last = volume.history.iter().rfind(|operation| {
+        operation.kind().creates_generation() && operation.phase() == VolumePhase::Succeeded
+    });
+    if let Some(failover) = last.filter(|last| last.kind() == VolumeOperationKind::Failover) {
+        cause += &format!("; it has failed over to node {}: {}", volume.hostname, failover.reason);
+    }
+
     let name = volume.name();
     let remedy = format!(
         "see 'swarmctl volume copy ls {name}'; run 'swarmctl volume copy rm {name} COPY' for each \
@@ -230,13 +236,16 @@ mod tests {
         let volume = Volume { standby: Some(Box::new(standby)), ..Volume::default() };
         let after = |seconds| {
             let now = world.now + Duration::from_secs(seconds);
-            problem(&world.store.view(), &volume, now).map(|(kind, cause)| (kind.event, cause))
+            problem(&world.store.view(), &volume, now).map(|(kind, cause)| (kind.code, cause))
         };
         assert_eq!(after(60), None);
-        assert_eq!(after(61).unwrap().0, Some(EventType::StandbyOutdated));
+        assert_eq!(after(61).unwrap().0, STANDBY_OUTDATED.code);
 
         world.set_node_state("b", NodeState::NodeDown);
-        assert_eq!(after(60), Some((None, "its standby node b is down".to_owned())));
+        assert_eq!(
+            after(60),
+            Some((STANDBY_FAILING.code, "its standby node b is down".to_owned()))
+        );
         assert!(after(61).unwrap().1.ends_with(": its standby node b is down"));
     }
 }

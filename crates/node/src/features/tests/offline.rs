@@ -5,7 +5,7 @@ use std::path::Path;
 use futures::future::BoxFuture;
 use swarm_backup::{BackupReader, RepositoryClient, RepositoryError, StorageKind};
 use swarm_control::image_query::ImageQuery;
-use swarm_notifications::{SendError, WebhookSender};
+use swarm_notifications::{NotificationSender, SendError};
 use swarm_registry::ImageRegistry;
 use swarm_trust::ImageVerifier;
 use swarm_trust::scanner::{ByteStream, Scanner, ScannerHost};
@@ -152,7 +152,7 @@ impl ImageRegistry for Offline {
     }
 }
 
-impl WebhookSender for Offline {
+impl NotificationSender for Offline {
     fn send<'a>(
         &'a self,
         _: &'a NotificationTarget,

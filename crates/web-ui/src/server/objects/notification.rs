@@ -5,7 +5,7 @@ use axum::extract::{Form, Query};
 use maud::{Html, html};
 use serde::Deserialize;
 use swarm_api::object::Stored;
-use swarm_api::{EventType, NotificationFormat, NotificationTarget, WebhookEndpoint};
+use swarm_api::{EmailSettings, NotificationFormat, NotificationTarget, WebhookEndpoint};
 use swarm_client::call;
 use swarm_rpc::{
     CreateNotificationTargetRequest, ListNotificationTargetsRequest,
@@ -32,14 +32,13 @@ pub async fn list(context: Context) -> Panel {
     let headers = ["Target", "Receiver", "Events", "Status", "Last delivery", ACTIONS];
     let command = "swarmctl notification create ops https://example.com/hook";
     Ok(fragment_response(html! {
-        div.actions { (create_button()) }
+        div.actions { (webhook_button()) (email_button()) (heartbeat_button()) }
         @if targets.is_empty() { (empty("No notification targets yet. To create one:", command)) }
         @else { (table(headers, targets.iter().map(row))) }
     }))
 }
 
 fn row(target: &NotificationTarget) -> [Html; 6] {
-    let events: Vec<&str> = target.events().map(EventType::name).collect();
     let object = format!("target {}", target.name());
     let test_url = action_url(["notifications", "test"], &target.id, "");
     let remove_url = action_url(["notifications", "remove"], &target.id, "");
@@ -54,7 +53,7 @@ fn row(target: &NotificationTarget) -> [Html; 6] {
     [
         text(target.name()),
         text(&target.origin),
-        html! { @if events.is_empty() { "all" } @else { (events.join(", ")) } },
+        text(&target.event_names().join(", ")),
         html! {
             (target.delivered) " delivered, " (target.pending.len()) " pending"
             @if target.dropped > 0 { ", " (target.dropped) " dropped" }
@@ -65,42 +64,81 @@ fn row(target: &NotificationTarget) -> [Html; 6] {
     ]
 }
 
-fn create_button() -> Html {
+fn create_button(verb: &str, title: &str, class: &str, fields: &Html) -> Html {
+    let url = "/notifications/create".to_owned();
+    FormButton { verb, title, url, class }
+        .render(&html! { (required_field("Name", "name", "")) (fields) })
+}
+
+fn webhook_button() -> Html {
+    use NotificationFormat::{Discord, Json, Slack, Teams, Text};
     let formats = html! {
         select name="format" {
-            @for format in NotificationFormat::ALL {
+            @for format in [Json, Slack, Discord, Teams, Text] {
                 option value=(i32::from(format)) { (format.name()) }
             }
         }
     };
 
-    let title = "Add a notification target";
-    let url = "/notifications/create".to_owned();
-    FormButton { verb: "Add target", title, url, class: "primary" }.render(&html! {
-        (required_field("Name", "name", ""))
-        (required_field("Webhook URL", "url", "Receives all events. Only its host is shown later."))
+    let fields = html! {
+        (required_field("Webhook URL", "url", "Receives all problems. Only its host is shown later."))
         (field("Payload", "", &formats))
         (optional_field("Signing secret", "secret", "Optional. Key of the HMAC-SHA256 signature."))
-    })
+    };
+    create_button("Add webhook", "Send problems to a webhook", "primary", &fields)
+}
+
+fn email_button() -> Html {
+    let server =
+        "Such as smtp://mail.example.com for STARTTLS on port 587, or smtps://… for port 465.";
+    let password = html! { input type="password" name="password" autocomplete="new-password"; };
+    let fields = html! {
+        input type="hidden" name="format" value=(i32::from(NotificationFormat::Email));
+        (required_field("Recipients", "to", "Separate addresses with commas."))
+        (required_field("Sender", "from", ""))
+        (required_field("Mail server", "url", server))
+        (optional_field("User", "user", "Optional."))
+        (field("Password", "", &password))
+    };
+    create_button("Add email", "Send problems by email", "", &fields)
+}
+
+fn heartbeat_button() -> Html {
+    let hint =
+        "Requested every minute, so that Healthchecks or Uptime Kuma notices a dead cluster.";
+    let fields = html! {
+        input type="hidden" name="format" value=(i32::from(NotificationFormat::Heartbeat));
+        (required_field("Heartbeat URL", "url", hint))
+    };
+    create_button("Add heartbeat", "Request a heartbeat URL", "", &fields)
 }
 
 /// Form data of a new target.
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
+#[serde(default)]
 pub struct CreateForm {
     name: String,
     url: String,
     format: i32,
-    #[serde(default)]
     secret: String,
+    from: String,
+    to: String,
+    user: String,
+    password: String,
 }
 
 /// Creates a target.
 pub async fn create(context: Context, Form(form): Form<CreateForm>) -> Result<String, HttpError> {
-    let CreateForm { name, url, format, secret: signing_secret } = form;
-    let endpoint = Some(WebhookEndpoint { url, signing_secret, ca_pem: String::new() });
+    let CreateForm { name, url, format, secret: signing_secret, from, to, user, password } = form;
+    let to = to.split(',').map(str::trim).filter(|to| !to.is_empty()).map(str::to_owned).collect();
+    let is_email = format == i32::from(NotificationFormat::Email);
+    let email = is_email.then_some(EmailSettings { from, to, user, password });
+
+    let url = url.trim().to_owned();
+    let endpoint = Some(WebhookEndpoint { url, signing_secret, ca_pem: String::new(), email });
     let request = CreateNotificationTargetRequest { name, endpoint, format, events: Vec::new() };
     call!(context.client, create_notification_target, request)?;
-    Ok("Added the target".to_owned())
+    Ok("Added the target. Use Test to check that a message arrives".to_owned())
 }
 
 /// Sends a test notification.

@@ -1,0 +1,164 @@
+//! Sends notifications as plain-text emails, always over verified TLS.
+
+use std::time::Duration;
+
+use lettre::message::Mailbox;
+use lettre::message::header::{ContentType, HeaderName, HeaderValue};
+use lettre::transport::smtp::authentication::Credentials;
+use lettre::transport::smtp::client::{Certificate, Tls, TlsParameters};
+use lettre::transport::smtp::extension::ClientId;
+use lettre::transport::smtp::{self, SUBMISSION_PORT, SUBMISSIONS_PORT};
+use lettre::{AsyncSmtpTransport, AsyncTransport, Message, Tokio1Executor};
+use swarm_api::sanitize::truncate_middle;
+use swarm_api::{EmailSettings, Notification, WebhookEndpoint};
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+
+use crate::SendError;
+
+/// Maximum duration of one attempt.
+const TIMEOUT: Duration = Duration::from_secs(12);
+/// Maximum length of a subject in bytes.
+const MAX_SUBJECT_LEN: usize = 160;
+/// Replies that are caused by the content of a message (RFC 5321, section 4.2.3). Any other failure,
+/// such as a locked account, may end, so it is retried.
+const PERMANENT_REPLIES: [u16; 2] = [552, 554];
+
+/// Error returned for settings with which no email can be sent.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum InvalidEmail {
+    #[error("invalid email address {0:?}: expected one such as ops@example.com")]
+    Address(String),
+    #[error("an email needs a sender and at least one recipient")]
+    NoAddress,
+    #[error("a user of the mail server needs a password, and a password needs a user")]
+    Credentials,
+    #[error(transparent)]
+    Message(#[from] lettre::error::Error),
+}
+
+/// Fails unless the settings are complete and their addresses are valid.
+pub(crate) fn validate(settings: &EmailSettings) -> Result<(), InvalidEmail> {
+    if settings.from.is_empty() || settings.to.is_empty() {
+        return Err(InvalidEmail::NoAddress);
+    }
+    if settings.user.is_empty() != settings.password.is_empty() {
+        return Err(InvalidEmail::Credentials);
+    }
+    compose(settings, &Notification::default()).map(drop)
+}
+
+fn mailbox(address: &str) -> Result<Mailbox, InvalidEmail> {
+    address.parse().map_err(|_| InvalidEmail::Address(address.to_owned()))
+}
+
+fn compose(settings: &EmailSettings, notification: &Notification) -> Result<Message, InvalidEmail> {
+    let from = mailbox(&settings.from)?;
+    let mut subject = notification.summary();
+    truncate_middle(&mut subject, MAX_SUBJECT_LEN);
+
+    // Mailboxes discard a repeated ID. RFC 3834 defines the header that prevents automatic replies.
+    let id = format!("<{}@{}>", notification.id, from.email.domain());
+    let automatic = HeaderName::new_from_ascii_str("Auto-Submitted");
+    let mut builder = Message::builder()
+        .from(from)
+        .subject(subject)
+        .message_id(Some(id))
+        .header(ContentType::TEXT_PLAIN)
+        .raw_header(HeaderValue::new(automatic, "auto-generated".to_owned()));
+    for recipient in &settings.to {
+        builder = builder.to(mailbox(recipient)?);
+    }
+    Ok(builder.body(notification.text())?)
+}
+
+/// Makes one attempt to hand the notification to the mail server of `endpoint`.
+pub(crate) async fn send(
+    endpoint: &WebhookEndpoint,
+    settings: &EmailSettings,
+    notification: &Notification,
+) -> Result<(), SendError> {
+    let message =
+        compose(settings, notification).map_err(|error| SendError::Rejected(error.to_string()))?;
+    let transport = transport(endpoint, settings).await?;
+
+    let Ok(result) = timeout(TIMEOUT, transport.send(message)).await else {
+        return Err(SendError::unavailable(
+            "the mail server did not respond in time: check its port, and whether it needs smtp:// \
+             or smtps://",
+        ));
+    };
+    result.map(drop).map_err(|error| match error.status().map(u16::from) {
+        Some(reply) if PERMANENT_REPLIES.contains(&reply) => SendError::Rejected(error.to_string()),
+        _ => SendError::unavailable(error),
+    })
+}
+
+async fn transport(
+    endpoint: &WebhookEndpoint,
+    settings: &EmailSettings,
+) -> Result<AsyncSmtpTransport<Tokio1Executor>, SendError> {
+    let server = endpoint.mail_server().map_err(SendError::unavailable)?;
+    let host = server.host().unwrap_or_default().trim_matches(['[', ']']);
+
+    let name = host.to_owned();
+    let ca_pem = endpoint.ca_pem.clone();
+    let loaded = spawn_blocking(move || load_tls(name, &ca_pem)).await;
+    let parameters = loaded.map_err(SendError::unavailable)?.map_err(SendError::unavailable)?;
+    let (tls, default_port) = match server.scheme_str() {
+        Some("smtps") => (Tls::Wrapper(parameters), SUBMISSIONS_PORT),
+        _ => (Tls::Required(parameters), SUBMISSION_PORT),
+    };
+
+    // Some servers reject the default greeting, which names the loopback address.
+    let sender = mailbox(&settings.from).map_err(SendError::unavailable)?;
+    let mut builder = AsyncSmtpTransport::<Tokio1Executor>::builder_dangerous(host)
+        .tls(tls)
+        .port(server.port_u16().unwrap_or(default_port))
+        .hello_name(ClientId::Domain(sender.email.domain().to_owned()));
+    if !settings.user.is_empty() {
+        let credentials = Credentials::new(settings.user.clone(), settings.password.clone());
+        builder = builder.credentials(credentials);
+    }
+    Ok(builder.build())
+}
+
+/// Reads the system's CAs, and adds those in `ca_pem`. Blocks.
+fn load_tls(host: String, ca_pem: &str) -> Result<TlsParameters, smtp::Error> {
+    let mut builder = TlsParameters::builder(host);
+    if !ca_pem.is_empty() {
+        builder = builder.add_root_certificate(Certificate::from_pem(ca_pem.as_bytes())?);
+    }
+    builder.build()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn settings(from: &str, to: &str) -> EmailSettings {
+        EmailSettings { from: from.into(), to: vec![to.into()], ..EmailSettings::default() }
+    }
+
+    #[test]
+    fn text_cannot_add_a_header_or_markup() {
+        let name = "web\r\nBcc: eve@example.com".into();
+        let notification = Notification { name, message: "<b>".into(), ..Notification::default() };
+        let message = compose(&settings("a@example.com", "Ops <b@example.com>"), &notification);
+        let message = message.unwrap();
+
+        assert_eq!(message.envelope().to().len(), 1);
+        let text = String::from_utf8(message.formatted()).unwrap();
+        let (head, _) = text.split_once("\r\n\r\n").unwrap();
+        assert!(!head.contains("\r\nBcc:") && head.contains("Content-Type: text/plain"), "{head}");
+    }
+
+    #[test]
+    fn rejects_incomplete_settings() {
+        validate(&settings("a@example.com", "b@example.com")).unwrap();
+        let user = EmailSettings { user: "a".into(), ..settings("a@example.com", "b@example.com") };
+        assert!(matches!(validate(&user), Err(InvalidEmail::Credentials)));
+        assert!(matches!(validate(&settings("", "b@example.com")), Err(InvalidEmail::NoAddress)));
+        assert!(matches!(validate(&settings("a@example.com", "b")), Err(InvalidEmail::Address(_))));
+    }
+}
