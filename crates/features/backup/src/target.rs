@@ -48,6 +48,9 @@ pub(crate) async fn set(
         }
         contents = Some(result.map_err(|error| rejection(&target, error))?);
     }
+    if contents.as_ref().is_some_and(|found| *found == BackupTargetContents::default()) {
+        validate::new_password(&view, &target, &credentials.password)?;
+    }
     if is_checked && changes_storage(&view, &target) {
         let repository = repository_in(&view, &target, &credentials, backup::CLUSTER_REPOSITORY)?;
         safety::check(&**client, &target, &repository, request.allow_unversioned).await?;

@@ -2,6 +2,8 @@
 
 use swarm_access::error::ApiError;
 use swarm_api::{BackupCredentials, BackupTarget, name};
+use swarm_identity::backup_target::stored_credentials;
+use swarm_raft_store::View;
 use swarm_spec::backup::Location;
 
 /// Maximum length of a region, in bytes.
@@ -59,6 +61,24 @@ pub(super) fn credentials(
         return Ok(());
     };
     Err(invalid(target, &problem))
+}
+
+/// Rejects a password for a target without backups if it ends in white space that its file hides. The
+/// copy in a password manager would not open the backups.
+pub(super) fn new_password(
+    view: &View,
+    target: &BackupTarget,
+    password: &str,
+) -> Result<(), ApiError> {
+    let is_stored =
+        stored_credentials(view, &target.name).is_ok_and(|old| old.password == password);
+    if is_stored || password.trim_end() == password {
+        return Ok(());
+    }
+    Err(invalid(
+        target,
+        "the password ends with a space or a blank line: remove that from its file",
+    ))
 }
 
 pub(super) fn is_directory(target: &BackupTarget) -> bool {

@@ -149,6 +149,15 @@ async fn target_whose_password_has_a_byte_order_mark_opens_without_it() {
 }
 
 #[tokio::test]
+async fn new_password_must_not_end_in_invisible_text() {
+    let context = cluster().await;
+    for password in ["password ", "password\n   "] {
+        let error = message(set(&context, request_at("s3:host/bucket", password)).await);
+        assert!(error.contains("ends with a space or a blank line"), "{error}");
+    }
+}
+
+#[tokio::test]
 async fn unreachable_target_is_stored_only_on_request() {
     let context = cluster().await;
     let request = request_at(UNREACHABLE_URL, "password");
