@@ -9,6 +9,7 @@ mod placement;
 mod planned;
 pub mod recipes;
 mod replica_data;
+mod snapshots;
 mod standby;
 
 use std::path::PathBuf;

@@ -7,6 +7,7 @@
 //!   restored data.
 //! - `ownership`: ends a backup when its volume may be on another node.
 //! - `standby`: the two sides of a standby refresh, and failover.
+//! - `snapshot`: a copy on the same node, at one instant with the other volumes of a stack.
 //! - `service`: the `VolumeData` service; `relay`: the data path of a move.
 //! - `report`: reports to the managers; `inventory`: the node's named volumes and their sizes.
 //! - `recent_nodes`: the nodes that managers must wait for if a recovery loses their join.
@@ -30,6 +31,7 @@ mod report;
 pub mod repository;
 mod restore;
 mod service;
+mod snapshot;
 mod source;
 mod standby;
 pub(crate) mod trial;

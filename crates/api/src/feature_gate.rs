@@ -17,6 +17,7 @@ pub const GATES: &[Gate] = &[
     crate::sign_in::GATE,
     crate::site::GATE,
     crate::stack_inputs::GATE,
+    crate::snapshots::GATE,
 ];
 
 /// A feature that older versions do not support.

@@ -22,6 +22,7 @@ mod redact;
 pub mod schema;
 pub mod sign_in;
 pub mod slot;
+pub mod snapshots;
 pub mod stack;
 pub mod stack_inputs;
 pub mod version;

@@ -264,8 +264,9 @@ impl Volume {
     /// [`RETENTION_PERIOD`] at the latest.
     pub fn remove(&mut self, now: UnixTime) {
         self.retire_all_copies(now);
-        for copy in self.retained.iter_mut().filter(|copy| copy.is_kept) {
+        for copy in self.retained.iter_mut().filter(|copy| !copy.can_expire()) {
             copy.is_kept = false;
+            copy.snapshot = None;
             copy.expires_at = Some((now + RETENTION_PERIOD).into());
         }
         self.pending_delete = true;
@@ -287,6 +288,11 @@ impl RetainedCopy {
         let expires_at = Some((now + RETENTION_PERIOD).into());
         Self { node_id, generation, expires_at, ..Self::default() }
     }
+
+    /// Returns whether the cluster deletes the copy automatically.
+    pub fn can_expire(&self) -> bool {
+        !self.is_kept && self.snapshot.is_none()
+    }
 }
 
 impl VolumeOperation {
@@ -306,6 +312,7 @@ impl VolumeOperationKind {
             Self::Verify => "verification",
             Self::Standby => "standby refresh",
             Self::Failover => "failover",
+            Self::Snapshot => "snapshot",
         }
     }
 

@@ -174,7 +174,7 @@ struct Retries<'a> {
     /// Whether an earlier attempt may have been applied.
     is_indeterminate: bool,
     outage_start: Instant,
-    verification_deadline: Instant,
+    call_start: Instant,
     /// The client's callback, until it has been invoked.
     on_retry: Option<fn(&CallError)>,
 }
@@ -187,7 +187,7 @@ impl<'a> Retries<'a> {
             is_write: is_write(method),
             is_indeterminate: false,
             outage_start: now,
-            verification_deadline: now + MAX_ADMISSION_TIME + RETRY_TIMEOUT,
+            call_start: now,
             on_retry: client.on_retry,
         }
     }
@@ -197,8 +197,13 @@ impl<'a> Retries<'a> {
         if !is_transient(&status) {
             return Err(self.client.classify_error(status).await);
         }
-        if ErrorReason::from_status(&status) == ErrorReason::VerifyingImages {
-            return self.wait_for_verification(CallError::Rejected(status)).await;
+        let time_limit = match ErrorReason::from_status(&status) {
+            ErrorReason::VerifyingImages => Some(MAX_ADMISSION_TIME + RETRY_TIMEOUT),
+            ErrorReason::TakingSnapshot => Some(swarm_api::snapshots::MAX_DURATION),
+            _ => None,
+        };
+        if let Some(limit) = time_limit {
+            return self.wait_for_leader(CallError::Rejected(status), limit).await;
         }
 
         self.is_indeterminate |= self.is_write && request_id::is_indeterminate(&status);
@@ -219,10 +224,15 @@ impl<'a> Retries<'a> {
         Ok(())
     }
 
-    async fn wait_for_verification(&mut self, error: CallError) -> Result<(), CallError> {
+    /// Waits for work that the leader does before the write, until `limit` after the first attempt.
+    async fn wait_for_leader(
+        &mut self,
+        error: CallError,
+        limit: Duration,
+    ) -> Result<(), CallError> {
         // The leader is making progress, so the time does not count as an outage.
         self.outage_start = Instant::now();
-        if self.outage_start >= self.verification_deadline {
+        if self.call_start.elapsed() >= limit {
             return Err(error);
         }
 

@@ -209,6 +209,13 @@ fn report_retry(error: &CallError) {
         {
             "waiting for the verification of the images".to_owned()
         }
+        CallError::Rejected(status)
+            if swarm_rpc::ErrorReason::from_status(status)
+                == swarm_rpc::ErrorReason::TakingSnapshot =>
+        {
+            "waiting for the snapshot of the stack; 'swarmctl volume ls' shows its progress"
+                .to_owned()
+        }
         _ => "waiting for swarmd to respond".to_owned(),
     });
 }

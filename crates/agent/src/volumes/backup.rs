@@ -296,7 +296,7 @@ pub async fn clone_paused(
     engine.volumes().sync().await.map_err(failure)?;
 
     let pause =
-        engine.pause_volume_users(operation.name(), PAUSE_TIMEOUT).await.map_err(failure)?;
+        engine.pause_volume_users(&[operation.name()], PAUSE_TIMEOUT).await.map_err(failure)?;
     worker.send(Command::Finalize).await;
     let cloned = timeout(PAUSE_TIMEOUT, worker.wait(ignore_progress)).await;
     cloned.map_err(|_| failure(format!("timed out after {PAUSE_TIMEOUT:?}")))??;

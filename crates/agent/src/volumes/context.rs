@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::SystemTime;
 
 use parking_lot::Mutex;
 use swarm_api::id::{Id, IdBuf};
 use swarm_api::{BackupRepository, Node, Volume};
 use swarm_ca::Credentials;
-use swarm_engine::Engine;
+use swarm_engine::{Engine, VolumePause};
 use tokio::sync::{Notify, OwnedMutexGuard, OwnedSemaphorePermit, Semaphore, watch};
 
 use super::report::Reports;
@@ -71,6 +71,8 @@ pub struct Context {
     pub rescan: Notify,
     pub transfer_permits: Semaphore,
     pub standby_permits: Semaphore,
+    /// The frozen containers of each snapshot, by the ID of its operation.
+    pub snapshot_pauses: tokio::sync::Mutex<HashMap<String, Weak<VolumePause>>>,
     volume_locks: Mutex<HashMap<IdBuf<Volume>, VolumeLock>>,
     backup_permits: Arc<Semaphore>,
     /// Locks by repository URL.
@@ -103,6 +105,7 @@ impl Context {
             rescan: Notify::new(),
             transfer_permits: Semaphore::new(MAX_TRANSFERS),
             standby_permits: Semaphore::new(MAX_STANDBY_REFRESHES),
+            snapshot_pauses: tokio::sync::Mutex::default(),
             volume_locks: Mutex::default(),
             backup_permits: Arc::new(Semaphore::new(MAX_BACKUP_JOBS)),
             repositories: Mutex::default(),

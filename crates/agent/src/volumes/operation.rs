@@ -84,10 +84,15 @@ impl Operation {
 
     /// Returns the phase in `assignments`, or `None` if the operation has ended.
     fn phase_in(&self, assignments: &Option<Arc<Assignments>>) -> Option<VolumePhase> {
+        self.state_in(assignments).map(VolumeOperation::phase)
+    }
+
+    fn state_in<'a>(
+        &self,
+        assignments: &'a Option<Arc<Assignments>>,
+    ) -> Option<&'a VolumeOperation> {
         let volume = assignments.as_ref()?.volumes.get(self.volume.id())?.volume.as_ref()?;
-        let operation =
-            volume.active_operations().find(|operation| operation.id == self.spec.id)?;
-        Some(operation.phase())
+        volume.active_operations().find(|operation| operation.id == self.spec.id)
     }
 
     pub fn is_finalizing(&self) -> bool {
@@ -104,10 +109,24 @@ impl Operation {
         self.wait_for_phase(None).await;
     }
 
-    /// Waits until `phase_in` returns `phase`. Never returns after the agent has stopped.
+    /// Waits until the leader has instructed the nodes of a snapshot to freeze their containers.
+    pub async fn wait_for_capture(&self) {
+        self.wait_for(|state| {
+            state.and_then(|state| state.snapshot.as_ref()?.captured_at).is_some()
+        })
+        .await;
+    }
+
     async fn wait_for_phase(&self, phase: Option<VolumePhase>) {
+        self.wait_for(|state| state.map(VolumeOperation::phase) == phase).await;
+    }
+
+    /// Waits until the assigned operation, which is `None` once it has ended, meets `condition`.
+    /// Never returns after the agent has stopped.
+    async fn wait_for(&self, condition: impl Fn(Option<&VolumeOperation>) -> bool) {
         let mut assignments = self.context.assignments.clone();
-        if assignments.wait_for(|assignments| self.phase_in(assignments) == phase).await.is_err() {
+        if assignments.wait_for(|assignments| condition(self.state_in(assignments))).await.is_err()
+        {
             std::future::pending::<()>().await;
         }
     }

@@ -18,7 +18,7 @@ use super::operation::Operation;
 use super::plan::{Action, plan};
 use super::report::OperationKey;
 use super::trial::Trials;
-use super::{backup, destination, restore, standby};
+use super::{backup, destination, restore, snapshot, standby};
 use crate::assignment::ById;
 
 /// Delay before retrying failed actions. They are also retried when a container exits.
@@ -202,6 +202,7 @@ async fn execute(operation: Operation, trials: Arc<dyn Trials>) -> Option<Follow
         VolumeOperationKind::Verify => restore::verify(&operation, &*trials).await.map(|()| None),
         VolumeOperationKind::Standby => standby::receive(&operation).await.map(|()| None),
         VolumeOperationKind::Failover => standby::fail_over(&operation).await.map(|()| None),
+        VolumeOperationKind::Snapshot => snapshot::run(&operation).await.map(|()| None),
     };
 
     result.unwrap_or_else(|error| {

@@ -141,7 +141,7 @@ async fn send_frozen(operation: &Operation, worker: &mut Worker) -> Result<(), J
 
     let limit = freeze_timeout(operation.volume.size_bytes);
     let start = Instant::now();
-    let pause = context.engine.pause_volume_users(operation.name(), limit).await;
+    let pause = context.engine.pause_volume_users(&[operation.name()], limit).await;
     let pause = pause.map_err(failure)?;
     worker.send(Command::Finalize).await;
 

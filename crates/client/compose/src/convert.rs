@@ -34,6 +34,7 @@ mod volume_policy;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fmt::Display;
 
+use swarm_api::snapshots::MAX_SNAPSHOTS;
 use swarm_api::{Annotations, name};
 
 pub use container::effective_capabilities;
@@ -46,6 +47,9 @@ use crate::files::LoadContext;
 use crate::node::{Entry, Node};
 use crate::stack::{NAMESPACE_LABEL, Stack};
 use crate::view::View;
+
+/// The only top-level extension key that has a meaning.
+pub const SNAPSHOTS_KEY: &str = "x-snapshots";
 
 /// Converts `root` to a stack named `stack`, recording errors in `report`. `disabled_services` has
 /// the keys of the services that profiles have removed from `root`.
@@ -84,7 +88,13 @@ pub fn convert(
     }
     configs.sort_by(|a, b| a.key.cmp(&b.key));
 
+    let update_snapshots =
+        converter.report.field_or_default(&converter.root, SNAPSHOTS_KEY, |count| {
+            count.integer_in(0..=MAX_SNAPSHOTS)
+        });
+
     let stack = Stack {
+        update_snapshots,
         name: stack.to_owned(),
         networks,
         secrets,

@@ -70,6 +70,10 @@ const TOP_LEVEL_KEYS: &[Key] = &[
         "models",
         "Docker Model Runner is not available; run the model server as a service",
     ),
+    supported_with_note(
+        "x-snapshots",
+        "the number of snapshots to keep from before changes of images",
+    ),
     supported("services"),
     supported("services.*"),
     supported("networks"),

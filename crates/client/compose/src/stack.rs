@@ -53,6 +53,8 @@ pub struct Stack {
     pub profiles: Vec<String>,
     /// The variables and the other files that were read.
     pub inputs: StackInputs,
+    /// The value of `x-snapshots`, or 0.
+    pub update_snapshots: u32,
 }
 
 impl Stack {
@@ -89,6 +91,7 @@ impl Stack {
             sources: self.sources.clone(),
             profiles: self.profiles.clone(),
             inputs: Some(self.inputs.clone()),
+            update_snapshots: self.update_snapshots,
         }
     }
 

@@ -167,7 +167,7 @@ pub fn escape_dollar_signs(node: &mut Node, path: &str) {
     }
 }
 
-/// Returns whether `key` is a top-level `x-` extension key, which is never converted.
+/// Returns whether `key` is a top-level `x-` extension key that is never converted.
 fn is_top_level_extension(path: &str, key: &str) -> bool {
-    path.is_empty() && key.starts_with("x-")
+    path.is_empty() && key.starts_with("x-") && key != crate::convert::SNAPSHOTS_KEY
 }

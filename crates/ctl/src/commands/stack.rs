@@ -17,6 +17,7 @@ mod ps;
 mod rm;
 mod rollback;
 mod services;
+mod snapshot;
 mod stored_variables;
 mod sync;
 mod variables;
@@ -72,6 +73,9 @@ pub enum StackCommand {
     Rollback(rollback::RollbackFlags),
     /// List a stack's services
     Services(services::ServicesFlags),
+    /// Manage the snapshots from which 'stack rollback --data' restores a stack
+    #[command(subcommand)]
+    Snapshot(snapshot::SnapshotCommand),
     /// Pause following a repository
     Suspend(sync::StopFlags),
     /// Deploy the latest commit of a followed stack now, even if it was already applied or has
@@ -103,6 +107,7 @@ impl StackCommand {
             Self::Rm(flags) => flags.run(client).await,
             Self::Rollback(flags) => flags.run(client).await,
             Self::Services(flags) => flags.run(client).await,
+            Self::Snapshot(command) => command.run(client).await,
             Self::Suspend(flags) => flags.suspend(client).await,
             Self::Sync(flags) => flags.sync(client).await,
             Self::Unfollow(flags) => flags.unfollow(client).await,

@@ -4,6 +4,7 @@
 //! acquired them. An operation holds the `op_lock` of every user, and fails if a user is still
 //! being created.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -39,11 +40,11 @@ impl LockedUsers {
     }
 }
 
-/// Keeps the running containers of a volume paused. They are unpaused on drop, when the engine is
+/// Keeps the running containers of some volumes paused. They are unpaused on drop, when the engine is
 /// next opened, or by their shims at the time limit, whichever is first.
 pub struct VolumePause {
     engine: Engine,
-    volume: String,
+    volumes: Vec<String>,
     users: LockedUsers,
     /// Containers that were running or paused at the beginning.
     running: Vec<Arc<ContainerEntry>>,
@@ -54,12 +55,12 @@ pub struct VolumePause {
 }
 
 impl VolumePause {
-    /// Returns whether no container has been able to write to the volume. Stopping a container
+    /// Returns whether no container has been able to write to the volumes. Stopping a container
     /// unpauses it.
     pub fn is_intact(&self) -> bool {
         Instant::now() < self.deadline
             && self.running.iter().all(|entry| entry.live().is_paused)
-            && self.engine.volumes().containers_using(&self.volume) == self.users.ids()
+            && self.engine.users_of(&self.volumes).into_keys().eq(self.users.ids())
     }
 
     fn pause_all(&mut self) -> std::io::Result<()> {
@@ -99,7 +100,7 @@ impl Engine {
         id: &CopyId,
         operation_id: &str,
     ) -> Result<(), EngineError> {
-        let users = self.lock_users(name, is_running).await?;
+        let users = self.lock_users(&[name], is_running).await?;
         let id = id.clone();
         let operation_id = operation_id.to_owned();
         self.inner
@@ -113,7 +114,7 @@ impl Engine {
     /// Moves the outdated copy `id` out of the volume namespace. Fails if a container has mounted
     /// it. Exited containers keep their reference to the name.
     pub async fn retire_copy(&self, name: &str, id: &CopyId) -> Result<(), EngineError> {
-        let users = self.lock_users(name, ContainerEntry::is_set_up).await?;
+        let users = self.lock_users(&[name], ContainerEntry::is_set_up).await?;
         let id = id.clone();
         self.inner
             .volumes
@@ -124,7 +125,7 @@ impl Engine {
     /// Makes the sealed copy `id` the volume `name`. An unrelated volume of that name becomes
     /// `NAME.replaced-TIMESTAMP`. Fails if a container has mounted it.
     pub async fn promote_copy(&self, name: &str, id: &CopyId) -> Result<(), EngineError> {
-        let users = self.lock_users(name, ContainerEntry::is_set_up).await?;
+        let users = self.lock_users(&[name], ContainerEntry::is_set_up).await?;
         let id = id.clone();
         self.inner
             .volumes
@@ -132,17 +133,17 @@ impl Engine {
             .await
     }
 
-    /// Pauses all running containers that use the volume, for at most `limit`.
+    /// Pauses all running containers that use one of the volumes, for at most `limit`.
     pub async fn pause_volume_users(
         &self,
-        name: &str,
+        names: &[&str],
         limit: Duration,
     ) -> Result<VolumePause, EngineError> {
-        let users = self.lock_users(name, |_| false).await?;
+        let users = self.lock_users(names, |_| false).await?;
         let running = users.entries.iter().filter(|entry| is_running(entry)).cloned().collect();
         let mut pause = VolumePause {
             engine: self.clone(),
-            volume: name.to_owned(),
+            volumes: names.iter().map(|&name| name.to_owned()).collect(),
             users,
             running,
             paused: Vec::new(),
@@ -159,7 +160,10 @@ impl Engine {
         }
 
         let paused = spawn_blocking(move || pause.pause_all().map(|()| pause)).await?;
-        paused.map_err(EngineError::io(format!("pause the containers of volume {name}")))
+        paused.map_err(EngineError::io(format!(
+            "pause the containers of volume {}",
+            names.join(", ")
+        )))
     }
 
     /// Unpauses the container if a [`VolumePause`] paused it. Performs blocking I/O.
@@ -186,18 +190,30 @@ impl Engine {
         self.run_dir(id).join(PAUSE_MARKER)
     }
 
-    /// Locks the containers that use the volume, in the order of their IDs. Fails if `is_busy` is
+    /// Returns the IDs of the containers that use the volumes, each with one of those volumes.
+    fn users_of(&self, names: &[impl AsRef<str>]) -> BTreeMap<String, String> {
+        let mut users = BTreeMap::new();
+        for name in names.iter().map(AsRef::as_ref) {
+            for id in self.inner.volumes.containers_using(name) {
+                users.insert(id, name.to_owned());
+            }
+        }
+        users
+    }
+
+    /// Locks the containers that use the volumes, in the order of their IDs. Fails if `is_busy` is
     /// true for one of them.
     async fn lock_users(
         &self,
-        name: &str,
+        names: &[&str],
         is_busy: fn(&ContainerEntry) -> bool,
     ) -> Result<LockedUsers, EngineError> {
         let mut entries = Vec::new();
         let mut guards = Vec::new();
-        let in_use = |container| EngineError::VolumeInUse { volume: name.to_owned(), container };
 
-        for id in self.inner.volumes.containers_using(name) {
+        for (id, volume) in self.users_of(names) {
+            let in_use = |container| EngineError::VolumeInUse { volume: volume.clone(), container };
+
             // A user without an entry is still being created.
             let entry = self.find_entry(&id).map_err(|_| in_use(id))?;
             match timeout(LOCK_TIMEOUT, entry.op_lock.lock()).await {

@@ -75,11 +75,11 @@ async fn pause_ends_on_drop_and_after_crash() {
     let container = node.run(spec(Owner::Task)).await;
     let is_paused = |node: &TestNode| node.engine.inspect(&container.id).unwrap().is_paused;
     let limit = Duration::from_secs(600);
-    let pause = node.engine.pause_volume_users("db", limit).await.unwrap();
+    let pause = node.engine.pause_volume_users(&["db"], limit).await.unwrap();
     assert!(is_paused(&node) && pause.is_intact());
     drop(pause);
     assert!(!is_paused(&node));
-    std::mem::forget(node.engine.pause_volume_users("db", limit).await.unwrap());
+    std::mem::forget(node.engine.pause_volume_users(&["db"], limit).await.unwrap());
     node.reopen().await;
     assert!(!is_paused(&node));
     node.remove_all_containers().await;
@@ -95,7 +95,7 @@ async fn shim_ends_a_pause_at_its_limit() {
     let line = cgroups.lines().find(|line| line.contains(":freezer:") || line.starts_with("0::"));
     let cgroup = line.unwrap().splitn(3, ':').last().unwrap();
 
-    let pause = node.engine.pause_volume_users("db", Duration::from_secs(2)).await.unwrap();
+    let pause = node.engine.pause_volume_users(&["db"], Duration::from_secs(2)).await.unwrap();
     let thawed = async {
         while swarm_shim::cgroup::freezer::is_frozen(cgroup) {
             tokio::time::sleep(Duration::from_millis(20)).await;

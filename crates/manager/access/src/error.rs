@@ -53,6 +53,12 @@ pub enum ApiError {
     /// The evidence about the request's images is not complete yet. The request can be retried.
     #[error("the images are still being verified: try again")]
     Verifying,
+    /// The change must be preceded by a snapshot of the named stack, which the write path then takes.
+    #[error("stack {0} has changed since its snapshot: try again")]
+    SnapshotRequired(String),
+    /// The snapshot of the named stack is not complete yet. The request can be retried.
+    #[error("taking a snapshot of stack {0}")]
+    TakingSnapshot(String),
     /// The calling node was removed from the cluster and must rejoin.
     #[error("node {0} was removed from the swarm")]
     NodeRemoved(String),
@@ -142,7 +148,9 @@ impl From<ApiError> for Status {
             ApiError::Invalid(_) => Self::invalid_argument(message),
             ApiError::NotFound(_) => Self::not_found(message),
             ApiError::AlreadyExists(_) => Self::already_exists(message),
-            ApiError::Conflict(_) => Self::failed_precondition(message),
+            ApiError::Conflict(_) | ApiError::SnapshotRequired(_) => {
+                Self::failed_precondition(message)
+            }
             ApiError::StackChanged(_) => {
                 ErrorReason::StackChanged.status(Code::FailedPrecondition, message, "")
             }
@@ -161,6 +169,9 @@ impl From<ApiError> for Status {
             }
             ApiError::Verifying => {
                 ErrorReason::VerifyingImages.status(Code::Unavailable, message, "")
+            }
+            ApiError::TakingSnapshot(_) => {
+                ErrorReason::TakingSnapshot.status(Code::Unavailable, message, "")
             }
             ApiError::NodeRemoved(_) => {
                 ErrorReason::NodeRemoved.status(Code::PermissionDenied, message, "")

@@ -47,6 +47,8 @@ pub struct ControlContext {
     pub write_checks: WriteChecks,
     /// The effects on data that the writes of this request may have.
     pub acceptance: Acceptance,
+    /// Whether the store is a copy for a dry run, on which no node acts.
+    pub(crate) is_simulation: bool,
     pub(crate) statuses: StatusCache,
     pub(crate) pinned_views: PinnedViews,
     pub(crate) sign_in_reports: Reports,
@@ -72,6 +74,7 @@ impl ControlContext {
             saved_keys: None,
             write_checks: WriteChecks::default(),
             acceptance: Acceptance::default(),
+            is_simulation: false,
             statuses: StatusCache::default(),
             pinned_views: PinnedViews::default(),
             sign_in_reports: Reports::default(),
@@ -119,6 +122,7 @@ impl ControlContext {
             sops: self.sops.clone(),
             caller_version: self.caller_version,
             acceptance: self.acceptance.clone(),
+            is_simulation: true,
             write_checks,
             ..Self::new(Store::from_view(view), Managers::Standalone, self.clock.clone())
         }

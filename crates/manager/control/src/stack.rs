@@ -29,6 +29,7 @@ pub(crate) mod replaced;
 pub mod revision;
 mod rotate;
 mod rpc;
+pub mod snapshot;
 pub mod state;
 pub mod sync_status;
 mod update_data;

@@ -13,9 +13,11 @@ mod required_features;
 use swarm_access::error::ApiError;
 use swarm_api::id::IdBuf;
 use swarm_api::object::Stored;
+use swarm_api::snapshot_ref::Cause;
 use swarm_raft_store::{StoreError, Transaction, View};
 
 use crate::context::ControlContext;
+use crate::stack::snapshot;
 use crate::{operator, policy, stack};
 
 pub use self::admission::{ImageAdmission, TransactionBody};
@@ -71,7 +73,14 @@ impl ControlContext {
             output = Some(callback(tx)?);
             self.check_writes(&before, tx)
         };
-        self.admission().transact(&self.store, &self.clock, request_id, &mut body).await?;
+        let mut result =
+            self.admission().transact(&self.store, &self.clock, request_id, &mut body).await;
+        if let Err(ApiError::SnapshotRequired(stack)) = &result {
+            snapshot::take::take(self, stack, Cause::Update).await?;
+            result =
+                self.admission().transact(&self.store, &self.clock, request_id, &mut body).await;
+        }
+        result?;
 
         output.ok_or_else(|| ApiError::Internal("the transaction did not run".into()))
     }
@@ -79,6 +88,8 @@ impl ControlContext {
     /// Adds the writes that follow from those of the handler, and then checks all of them.
     fn check_writes(&self, before: &View, tx: &mut Transaction) -> Result<(), ApiError> {
         stack::history::remove_orphaned(tx)?;
+        snapshot::before_update::prune(self, tx)?;
+        snapshot::remove_unused_manifests(tx)?;
         let no_location = |_: &str| String::new();
         self.complete_writes(tx, &no_location)?;
 
@@ -95,7 +106,10 @@ impl ControlContext {
         for check in self.write_checks.iter() {
             check.validate(self, tx)?;
         }
-        self.check_growth(tx)
+        self.check_growth(tx)?;
+
+        // Last, so that a change that is rejected anyway causes no snapshot.
+        snapshot::before_update::check(self, before, tx)
     }
 
     /// Lets the stack policies and the features add the writes that follow from those in `tx`.

@@ -26,6 +26,7 @@
 //!   run there.
 //! - `standby` places the standby copy and schedules its passes, and `failover` switches to it.
 //!   `planned_absence` determines when a failover must wait for the volume's node instead.
+//! - `snapshot` makes the nodes capture the volumes of a stack at one instant.
 //! - `recovery` determines the nodes to wait for after a recovery of the cluster.
 //! - `returned_node` finds the volumes of a node that has joined again, or was reverted.
 //! - `remedy` advises on a volume whose data is unavailable.
@@ -50,6 +51,7 @@ pub(crate) mod replica;
 mod retry;
 pub mod returned_node;
 pub(crate) mod site;
+mod snapshot;
 mod standby;
 pub mod users;
 

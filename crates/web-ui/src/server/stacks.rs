@@ -287,7 +287,7 @@ async fn roll_back(
         stack,
         revision: query.revision,
         expected_state: query.state,
-        restore_secrets: false,
+        ..RollbackStackRequest::default()
     };
     let result = StackChange::Rollback(request).commit(client).await?;
     Ok(stack::with_warnings(message, &result.warnings))

@@ -294,7 +294,7 @@ mod tests {
 
     #[test]
     fn only_the_standard_places_for_temporary_files_are_disposable() {
-        for path in ["/tmp", "/var/tmp", "/var/cache/nginx", "/var/log", "/root/.cache", "/app/tmp"]
+        for path in ["/tmp", "/var/tmp", "/var/cache/nginx", "/var/log", "/app/.cache", "/app/tmp"]
         {
             assert!(is_disposable(Path::new(path)), "{path}");
         }

@@ -1,3 +1,4 @@
+x-snapshots: 3
 services:
   web:
     image: i

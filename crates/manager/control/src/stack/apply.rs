@@ -19,7 +19,7 @@ use super::revision::{self, Origin};
 use super::rotate::{self, Phase, VersionNames};
 use super::sync_status::Transition;
 use super::writer::{MANIFEST_ID_INDEX, StackWriter};
-use super::{diff, follow, inputs, manifest, network, query, state, variables};
+use super::{diff, follow, inputs, manifest, network, query, snapshot, state, variables};
 use crate::context::ControlContext;
 use crate::operator::ownership::stack_name;
 use crate::service;
@@ -120,7 +120,10 @@ pub async fn roll_back(
         &request.expected_state,
         follow_effect,
         &changes,
-        |writer| restore(writer, &request),
+        |writer| match request.snapshot.as_str() {
+            "" => restore_revision(writer, &request),
+            _ => restore_snapshot(writer, &request),
+        },
     )
     .await?;
     Ok(RollbackStackResponse { result: Some(result) })
@@ -153,7 +156,10 @@ async fn commit(
         let origin = write(&mut writer)?;
         let has_inputs = origin.inputs.is_some();
         let revision = revision::record(&mut writer, &before, origin)?;
-        let StackWriter { services, mut warnings, .. } = writer;
+        let StackWriter { services, mut warnings, update_snapshots, .. } = writer;
+        if let Some(count) = update_snapshots {
+            snapshot::before_update::set_count(tx, stack, count)?;
+        }
         variables::store_after(context, tx, &before, stack, variable_changes)?;
         if has_inputs {
             variables::clear_unset(tx, stack)?;
@@ -208,6 +214,7 @@ fn deploy(
     phase: Phase,
 ) -> Result<Origin, ApiError> {
     stack.check_names(writer.tx.view())?;
+    writer.update_snapshots = Some(stack.update_snapshots);
 
     for declared in stack.networks.iter().filter(|declared| !declared.external) {
         network::apply(writer, declared.object.spec.clone().unwrap_or_default())
@@ -239,20 +246,48 @@ fn deploy(
     })
 }
 
-/// Restores the requested revision, or else the last one that has worked. Replaced secrets and the
-/// protection of volumes stay.
-fn restore(
+/// Restores the requested revision, or else the last one that has worked.
+fn restore_revision(
     writer: &mut StackWriter<'_>,
     request: &RollbackStackRequest,
 ) -> Result<Origin, ApiError> {
     let view = writer.tx.view().clone();
-    let stack = writer.stack;
-    query::require_stack(&view, stack)?;
+    query::require_stack(&view, writer.stack)?;
     let number = match request.revision {
-        0 => revision::last_working_number(&view, stack)?,
+        0 => revision::last_working_number(&view, writer.stack)?,
         number => number,
     };
-    let manifest = revision::find(&view, stack, number)?;
+    restore(writer, request, number, revision::find(&view, writer.stack, number)?)
+}
+
+/// Restores the data and the services of the requested snapshot.
+fn restore_snapshot(
+    writer: &mut StackWriter<'_>,
+    request: &RollbackStackRequest,
+) -> Result<Origin, ApiError> {
+    if request.revision != 0 {
+        return Err(ApiError::Invalid("specify either a revision or a snapshot".into()));
+    }
+    let (snapshot, manifest) = snapshot::restore::exchange_data(writer, &request.snapshot)?;
+    let origin = restore(writer, request, snapshot.revision, &manifest)?;
+
+    // Every service gets new tasks, for which the client must wait.
+    for service in &mut writer.services {
+        service.action.get_or_insert(ChangeAction::Updated.into());
+    }
+    Ok(Origin { action: format!("{} with data", origin.action), ..origin })
+}
+
+/// Restores `manifest`, which is from the time of revision `number`. Replaced secrets and the
+/// protection of volumes stay.
+fn restore(
+    writer: &mut StackWriter<'_>,
+    request: &RollbackStackRequest,
+    number: u64,
+    manifest: &StackManifest,
+) -> Result<Origin, ApiError> {
+    let view = writer.tx.view().clone();
+    let stack = writer.stack;
 
     let mut existing = manifest.services.iter().filter_map(|s| view.by_name::<Service>(s.name()));
     if let Some(foreign) = existing.find(|service| stack_name(*service) != stack) {

@@ -35,6 +35,7 @@ pub struct DeclaredStack {
     pub sources: Vec<ComposeFile>,
     pub profiles: Vec<String>,
     pub inputs: Option<StackInputs>,
+    pub update_snapshots: u32,
 }
 
 /// The treatment of a secret or config that is declared without data.
@@ -56,8 +57,17 @@ impl DeclaredStack {
             .map_err(|error| ApiError::Invalid(format!("stack: {error}")))?;
         spec.check_size().map_err(|error| ApiError::Invalid(error.to_string()))?;
 
-        let StackSpec { name, services, networks, secrets, configs, sources, profiles, inputs } =
-            spec;
+        let StackSpec {
+            name,
+            services,
+            networks,
+            secrets,
+            configs,
+            sources,
+            profiles,
+            inputs,
+            update_snapshots,
+        } = spec;
         if services.is_empty() {
             return Err(ApiError::Invalid(format!("stack {name} does not declare any services")));
         }
@@ -116,6 +126,7 @@ impl DeclaredStack {
             sources,
             profiles,
             inputs,
+            update_snapshots,
         })
     }
 

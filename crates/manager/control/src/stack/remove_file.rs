@@ -6,7 +6,6 @@
 
 use swarm_access::error::ApiError;
 use swarm_api::id::Id;
-use swarm_api::object::Stored;
 use swarm_api::{Service, Stack, Task, stack};
 use swarm_raft_store::{Transaction, View};
 

@@ -194,7 +194,7 @@ fn append_revision(
 }
 
 /// Returns the annotations of an unnamed object that belongs to `stack`.
-fn stack_annotations(stack: &str) -> Annotations {
+pub fn stack_annotations(stack: &str) -> Annotations {
     let labels = [(NAMESPACE_LABEL.to_owned(), stack.to_owned())].into();
     Annotations { name: String::new(), labels }
 }

@@ -30,6 +30,14 @@ crate::control_service! {
     reveal_stack_variables(RevealStackVariablesRequest) -> RevealStackVariablesResponse
         = stack::variables::reveal,
         audit |request, _| format!("stack {}", request.stack);
+    create_stack_snapshot(CreateStackSnapshotRequest) -> CreateStackSnapshotResponse
+        = stack::snapshot::take::create,
+        audit |request, _| format!("stack {}", request.stack);
+    list_stack_snapshots(ListStackSnapshotsRequest) -> ListStackSnapshotsResponse
+        = stack::snapshot::list;
+    remove_stack_snapshot(RemoveStackSnapshotRequest) -> RemoveStackSnapshotResponse
+        = stack::snapshot::remove,
+        audit |request, _| format!("stack {}", request.stack);
     list_stacks(ListStacksRequest) -> ListStacksResponse = stack::list;
     get_stack(GetStackRequest) -> GetStackResponse = stack::get;
     diff_stack(DiffStackRequest) -> DiffStackResponse = stack::compare;

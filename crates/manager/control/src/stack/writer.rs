@@ -27,6 +27,8 @@ pub struct StackWriter<'a> {
     pub replaced: Vec<ReplacedData>,
     /// ID of the new revision's manifest.
     pub manifest_id: String,
+    /// New value of `Stack::update_snapshots`. A rollback keeps the current one.
+    pub update_snapshots: Option<u32>,
     pub services: Vec<AppliedService>,
     pub warnings: Vec<String>,
     last_id_index: usize,
@@ -45,6 +47,7 @@ impl<'a> StackWriter<'a> {
             managed_files,
             replaced,
             manifest_id: context.nth_new_id(MANIFEST_ID_INDEX),
+            update_snapshots: None,
             services: Vec::new(),
             warnings: Vec::new(),
             last_id_index: MANIFEST_ID_INDEX,

@@ -50,6 +50,7 @@ pub fn shop(secret: &str, config: &str) -> StackSpec {
         }],
         profiles: vec!["debug".into()],
         inputs: None,
+        update_snapshots: 0,
     }
 }
 

@@ -8,6 +8,7 @@ mod outcomes;
 mod removal;
 mod rename;
 mod revisions;
+mod snapshots;
 mod sops_files;
 mod uploads;
 mod variables;

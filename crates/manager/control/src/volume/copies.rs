@@ -10,7 +10,7 @@ use swarm_api::id::{self, Id};
 use swarm_api::object::Stored;
 use swarm_api::time::UnixTime;
 use swarm_api::volume::RETENTION_PERIOD;
-use swarm_api::{Annotations, CopyRef, Node, Volume, VolumeCondition};
+use swarm_api::{Annotations, CopyRef, Node, RetainedCopy, Volume, VolumeCondition};
 use swarm_orchestrator::volume::returned_node::reverted_owner;
 use swarm_raft_store::{Transaction, View};
 use swarm_rpc::{
@@ -93,7 +93,11 @@ fn retained_copies(view: &View, volume: &Volume, role: Role) -> Vec<VolumeCopy> 
     for retained in volume.retained.iter().rev().filter(|retained| !retained.expired) {
         let copy = copy_ref(volume, &retained.node_id, retained.generation);
         let expires_at = retained.expires_at;
-        let role = if retained.is_kept { Role::Kept } else { role };
+        let role = match retained {
+            RetainedCopy { snapshot: Some(_), .. } => Role::Snapshot,
+            RetainedCopy { is_kept: true, .. } => Role::Kept,
+            _ => role,
+        };
 
         // A copy that is still sealed, such as a former standby copy, has never been current. With a
         // time, it would seem to have all writes until then, like the copy that was retired with it.
@@ -105,8 +109,8 @@ fn retained_copies(view: &View, volume: &Volume, role: Role) -> Vec<VolumeCopy> 
         copies.push(VolumeCopy {
             size_bytes: retained.size_bytes,
             created_at: retained.captured_at.or(described.created_at),
-            retired_at: retired_at.filter(|_| !is_sealed),
-            expires_at: expires_at.filter(|_| !retained.is_kept),
+            retired_at: retired_at.filter(|_| !is_sealed && retained.captured_at.is_none()),
+            expires_at: expires_at.filter(|_| retained.can_expire()),
             ..described
         });
     }
@@ -248,7 +252,6 @@ fn promote_in(
         }
     }
 
-    keep_until_renamed(&mut volume, &source, now);
     if let Some(removed) = view.get_including_deleted::<Volume>(Id::new(&source.volume_id))
         && removed.pending_delete
     {
@@ -257,12 +260,7 @@ fn promote_in(
         tx.update(removed)?;
     }
 
-    volume.generation = volume.allocate_generation();
-    volume.node_id.clone_from(&node.id);
-    node.hostname().clone_into(&mut volume.hostname);
-    volume.size_bytes = chosen.size_bytes;
-    volume.promoted_from = Some(source);
-    volume.set_condition(VolumeCondition::New);
+    make_current(&mut volume, source, node, chosen.size_bytes, now);
 
     let id = volume.id().to_owned();
     if is_stored {
@@ -271,6 +269,24 @@ fn promote_in(
         tx.create(volume)?;
     }
     Ok(id)
+}
+
+/// Starts a generation that consists of the copy `source` on `node`. The current copy must have been
+/// retired.
+pub(crate) fn make_current(
+    volume: &mut Volume,
+    source: CopyRef,
+    node: &Node,
+    size_bytes: u64,
+    now: UnixTime,
+) {
+    keep_until_renamed(volume, &source, now);
+    volume.generation = volume.allocate_generation();
+    volume.node_id.clone_from(&node.id);
+    node.hostname().clone_into(&mut volume.hostname);
+    volume.size_bytes = size_bytes;
+    volume.promoted_from = Some(source);
+    volume.set_condition(VolumeCondition::New);
 }
 
 fn find_copy<'c>(
@@ -348,6 +364,7 @@ fn keep_until_renamed(volume: &mut Volume, source: &CopyRef, now: UnixTime) {
             && copy.generation == source.generation
         {
             copy.expires_at = Some((now + RETENTION_PERIOD).into());
+            copy.snapshot = None;
         }
     }
 }

@@ -15,7 +15,8 @@ pub(crate) fn assignment(view: &View, volume: &Volume, node_id: &Id<Node>) -> Vo
         let name = match operation.kind() {
             VolumeOperationKind::Move
             | VolumeOperationKind::Standby
-            | VolumeOperationKind::Failover => return None,
+            | VolumeOperationKind::Failover
+            | VolumeOperationKind::Snapshot => return None,
             VolumeOperationKind::Backup => volume.name(),
             VolumeOperationKind::Restore | VolumeOperationKind::Verify => &operation.source_volume,
         };

@@ -19,6 +19,7 @@ mod planned;
 mod property;
 mod replica;
 mod sharing;
+mod snapshots;
 mod standby;
 
 /// Adds a mount in `--mount` syntax, without the target.

@@ -236,6 +236,10 @@ fn is_unused(pass: &Pass<'_>, service_id: &Id<Service>, volume: &Volume, tasks: 
     if volume.operation.is_some() || volume.is_in_doubt() || is_unconfirmed(pass, volume) {
         return false;
     }
+    // A rollback to the snapshot needs the volume.
+    if volume.snapshots().next().is_some() {
+        return false;
+    }
 
     let is_unbound = tasks.iter().all(|task| bound_generation(task, volume).is_none());
     let has_lost_replica = anonymous.slot == 0 && pass.owner_of(volume).is_none();

@@ -229,8 +229,12 @@ fn retire_sealed_copies(pass: &Pass<'_>, volume: &mut Volume, sealed: &[&CopyRef
         {
             let retained = RetainedCopy::new(copy.node_id.clone(), copy.generation, pass.now);
             let expired = volume.history.iter().any(|operation| {
-                matches!(operation.kind(), VolumeOperationKind::Move | VolumeOperationKind::Restore)
-                    && operation.generation == copy.generation
+                matches!(
+                    operation.kind(),
+                    VolumeOperationKind::Move
+                        | VolumeOperationKind::Restore
+                        | VolumeOperationKind::Snapshot
+                ) && operation.generation == copy.generation
                     && operation.phase() != VolumePhase::Succeeded
             });
             volume.retained.push(RetainedCopy { expired, ..retained });
@@ -362,7 +366,7 @@ pub(super) fn expire_superseded(volume: &mut Volume) {
 
     for copy in &mut volume.retained {
         let is_ancestor = copy.node_id == volume.node_id && copy.generation >= oldest;
-        if is_ancestor && !copy.is_kept {
+        if is_ancestor && copy.can_expire() {
             copy.expired = true;
         }
     }
@@ -377,7 +381,8 @@ pub(super) fn is_expiry_paused(pass: &Pass<'_>) -> bool {
 /// Expires the copies that are past their retention period, and the oldest beyond the limit.
 fn expire_copies(pass: &Pass<'_>, volume: &mut Volume, wakeup: &mut WakeupTime) {
     // Newest first, so that `index` exceeds the limit for the oldest copies.
-    let unexpired = volume.retained.iter_mut().rev().filter(|copy| !copy.expired && !copy.is_kept);
+    let unexpired =
+        volume.retained.iter_mut().rev().filter(|copy| !copy.expired && copy.can_expire());
     for (index, copy) in unexpired.enumerate() {
         let expires_at = copy.expires_at.as_ref().map(UnixTime::from);
         match expires_at.map(|time| clock_skew::retention_deadline(pass, time)) {

@@ -39,7 +39,7 @@ use swarm_spec::volume::accept::{Danger, EffectName};
 use swarm_spec::volume::claim;
 
 pub use self::accept::{Acceptance, Unaccepted};
-pub use self::data::Data;
+pub use self::data::{Data, written};
 pub use self::rename::program_identity;
 pub use self::replacement::{Arrival, arrivals};
 use super::automatic_move::{ExpectedMove, expected_move};

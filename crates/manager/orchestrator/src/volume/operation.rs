@@ -25,7 +25,9 @@ use swarm_api::{
 use swarm_spec::volume::claim;
 use swarm_spec::volume::policy::TARGET_LABEL;
 
-use super::{automatic_move, copies, failover, hostname, owner_hostname, replace, set_owner};
+use super::{
+    automatic_move, copies, failover, hostname, owner_hostname, replace, set_owner, snapshot,
+};
 use crate::orchestrate::clock_skew::timeout_start;
 use crate::pass::Pass;
 use crate::pass::wake::WakeupTime;
@@ -130,6 +132,9 @@ pub(super) fn advance_all(pass: &mut Pass<'_>) -> BTreeMap<IdBuf<Volume>, Wakeup
 
 impl Operation {
     fn advance(&self, pass: &mut Pass<'_>, wakeup: &mut WakeupTime) {
+        if self.state.kind() == Kind::Snapshot {
+            return snapshot::advance(pass, &self.volumes, wakeup);
+        }
         if self.state.kind().creates_generation() {
             for volume in &self.volumes {
                 replace::remove_successors_of_exited_tasks(pass, volume);
@@ -333,7 +338,7 @@ impl Operation {
         let awaits_stop = self.has_reached(VolumeStage::AwaitingStop);
         match self.state.kind() {
             Kind::Backup if awaits_stop => return self.request_stop(pass, wakeup),
-            Kind::Backup | Kind::Verify | Kind::Standby => return Step::Continue,
+            Kind::Backup | Kind::Verify | Kind::Standby | Kind::Snapshot => return Step::Continue,
             Kind::Move
                 if self.state.automatic && !automatic_move::is_needed(pass, &self.volumes) =>
             {
@@ -511,7 +516,7 @@ fn succeed(pass: &Pass<'_>, volume: &mut Volume) {
             volume.set_condition(VolumeCondition::Present);
         }
         Kind::Failover => failover::commit(pass, volume, &operation),
-        Kind::Standby => {}
+        Kind::Standby | Kind::Snapshot => {}
         Kind::Backup => {
             let status = volume.backup.get_or_insert_default();
             record_target_url(pass, status, &operation.target);
@@ -595,7 +600,8 @@ fn fail(volume: &mut Volume, error: &str, now: UnixTime) {
         Some(Kind::Verify) => {
             error.clone_into(&mut volume.backup.get_or_insert_default().verify_error);
         }
-        Some(Kind::Move | Kind::Restore | Kind::Standby | Kind::Failover) | None => {}
+        Some(Kind::Move | Kind::Restore | Kind::Standby | Kind::Failover | Kind::Snapshot)
+        | None => {}
     }
     volume.end_operation(VolumePhase::Failed, error, now);
 }

@@ -36,7 +36,9 @@ pub(super) fn resume_deadline(volume: &Volume, now: UnixTime) -> Option<UnixTime
     let last = volume.history.last()?;
     match last.kind() {
         VolumeOperationKind::Move => retry_time(volume, now),
-        VolumeOperationKind::Verify | VolumeOperationKind::Standby => None,
+        VolumeOperationKind::Verify
+        | VolumeOperationKind::Standby
+        | VolumeOperationKind::Snapshot => None,
         VolumeOperationKind::Backup
         | VolumeOperationKind::Restore
         | VolumeOperationKind::Failover => period_end(last, RESUME_PERIOD, now),

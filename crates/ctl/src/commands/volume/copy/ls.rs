@@ -60,6 +60,7 @@ pub fn row(copy: &VolumeCopy) -> Record {
         VolumeCopyRole::Unmanaged => "unmanaged",
         VolumeCopyRole::Standby => "standby",
         VolumeCopyRole::Kept => "kept",
+        VolumeCopyRole::Snapshot => "snapshot",
     };
 
     let now = SystemTime::now();

@@ -102,7 +102,7 @@ pub(super) fn mounts_of(service: &Service) -> &[Mount] {
 }
 
 /// Returns the writable mounts of the service, each with its data in the first slot.
-pub(super) fn written(service: &Service) -> impl Iterator<Item = (&Mount, Data)> {
+pub fn written(service: &Service) -> impl Iterator<Item = (&Mount, Data)> {
     let writable = mounts_of(service).iter().filter(|mount| !mount.read_only);
     writable.filter_map(|mount| Some((mount, Data::of(service, mount, 1)?)))
 }

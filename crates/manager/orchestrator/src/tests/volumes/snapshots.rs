@@ -1,0 +1,92 @@
+//! The capture of several volumes at one instant.
+
+use swarm_api::SnapshotRef;
+use swarm_api::snapshots::CAPTURE_TIMEOUT;
+use swarm_api::volume::RETENTION_PERIOD;
+
+use super::*;
+
+const VOLUMES: [&str; 2] = ["data", "files"];
+
+/// Returns a cluster that has begun a snapshot of `data` on node `a` and `files` on node `b`.
+fn world_in_snapshot() -> World {
+    let mut world = world_with_db(|_| {});
+    world.create_service("web", 1, |spec| {
+        add_mount(spec, "src=files");
+        constrain(spec, "node.id==b");
+    });
+    world.converge();
+
+    for name in VOLUMES {
+        world.edit_volume(name, |volume| {
+            volume.operation = Some(VolumeOperation {
+                id: "snapshot".into(),
+                kind: Kind::Snapshot.into(),
+                node_id: volume.node_id.clone(),
+                generation: volume.allocate_generation(),
+                snapshot: Some(SnapshotRef { volume_count: 2, ..SnapshotRef::default() }),
+                ..VolumeOperation::default()
+            });
+        });
+    }
+    world
+}
+
+fn report(world: &mut World, names: &[&str], stage: VolumeStage) {
+    for name in names {
+        world.report_stage(name, stage);
+    }
+    world.run_passes();
+}
+
+fn copies(world: &World) -> [usize; 2] {
+    VOLUMES.map(|name| world.volume(name).snapshots().count())
+}
+
+#[test]
+fn nodes_freeze_together_and_thaw_only_when_all_have_finished() {
+    let mut world = world_in_snapshot();
+    let is_frozen = |world: &World| {
+        VOLUMES.map(|name| {
+            let volume = world.volume(name);
+            volume.pending_snapshot().is_some_and(|snapshot| snapshot.captured_at.is_some())
+        })
+    };
+
+    report(&mut world, &["data"], VolumeStage::AwaitingStop);
+    assert_eq!(is_frozen(&world), [false; 2]);
+    report(&mut world, &["files"], VolumeStage::AwaitingStop);
+    report(&mut world, &["data"], VolumeStage::Finished);
+    assert_eq!((is_frozen(&world), copies(&world)), ([true; 2], [0; 2]));
+    report(&mut world, &["files"], VolumeStage::Finished);
+    assert_eq!((is_frozen(&world), copies(&world)), ([false; 2], [1; 2]));
+    assert_eq!([world.tasks("db").len(), world.tasks("web").len()], [1; 2], "no task stops");
+
+    world.now += 2 * RETENTION_PERIOD;
+    world.edit_volume("data", |volume| volume.size_bytes += 1);
+    world.run_passes();
+    assert_eq!(copies(&world), [1; 2]);
+}
+
+#[test]
+fn failure_of_one_volume_leaves_no_copy_of_any() {
+    let faults: [fn(&mut World); 3] = [
+        |world| world.report_stage("files", VolumeStage::Failed),
+        |world| world.set_node_state("b", NodeState::NodeDown),
+        |world| {
+            world.now += CAPTURE_TIMEOUT;
+            world.report_stage("files", VolumeStage::Finished);
+        },
+    ];
+    for fault in faults {
+        let mut world = world_in_snapshot();
+        report(&mut world, &VOLUMES, VolumeStage::AwaitingStop);
+        report(&mut world, &["data"], VolumeStage::Finished);
+
+        fault(&mut world);
+        world.run_passes();
+
+        assert_eq!(VOLUMES.map(|name| world.phase(name)), [VolumePhase::Failed; 2]);
+        assert_eq!(copies(&world), [0; 2]);
+    }
+}
