@@ -162,10 +162,17 @@ pub fn plugin(plugin: &mut Plugin) {
     }
 }
 
-/// Drops the events of build containers, and removes the command line from `exec` events.
+/// Drops the events of build containers. Removes the command line from `exec` events, and the error,
+/// which can have the output of a backup command, from those of volumes.
 pub fn event(event: Arc<Event>) -> Option<Arc<Event>> {
     if event.is_build {
         return None;
+    }
+
+    if event.kind == "volume" && event.attributes.contains_key("error") {
+        let mut event = Event::clone(&event);
+        event.attributes.insert("error".to_owned(), swarm_api::REDACTED.to_owned());
+        return Some(Arc::new(event));
     }
 
     Some(match event.action.split_once(": ") {

@@ -208,7 +208,9 @@ impl Shared {
         loop {
             let client = connection.client();
             let list = async { call!(client, list_volumes, ListVolumesRequest::default()) };
-            if let Ok(Ok(response)) = timeout(USAGE_INTERVAL, list).await {
+            if let Ok(Ok(mut response)) = timeout(USAGE_INTERVAL, list).await {
+                // Every role sees these. The page of a volume requests the errors as its user.
+                response.volumes.iter_mut().for_each(swarm_rpc::backup_errors::redact_summary);
                 let has_changed = self.cluster.read().volume_summaries != response.volumes;
                 if has_changed {
                     self.update(|cluster| cluster.volume_summaries = response.volumes);

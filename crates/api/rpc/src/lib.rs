@@ -16,6 +16,7 @@ mod state_version;
 
 pub mod accept;
 pub mod audit;
+pub mod backup_errors;
 pub mod decoded_size;
 pub mod history;
 pub mod impersonation;

@@ -4,9 +4,12 @@
 use std::any::Any;
 
 use swarm_api::object::Stored;
+use swarm_rpc::backup_errors;
 use swarm_rpc::prelude::*;
 use swarm_spec::log_driver;
 use swarm_spec::redact::{Visibility, values};
+
+use crate::operator::restricted_client;
 
 /// Returns whether the caller is an API client other than an admin.
 fn is_restricted(client: Option<&ApiClient>) -> bool {
@@ -66,8 +69,23 @@ fn redact_route(status: &mut RouteStatus, client: Option<&ApiClient>) {
 }
 
 fn redact_summary(summary: &mut VolumeSummary, client: Option<&ApiClient>) {
+    if summary.volume.as_ref().is_some_and(|volume| !may_read_errors(client, volume)) {
+        backup_errors::redact_summary(summary);
+    }
     if let Some(volume) = &mut summary.volume {
         redact_volume(volume, client);
+    }
+}
+
+/// Returns whether the caller may change the stack of a volume. Without a label, the name decides.
+fn may_read_errors(client: Option<&ApiClient>, volume: &Volume) -> bool {
+    let Some(client) = restricted_client(client) else { return true };
+    match stack::namespace(volume.annotations.as_ref()) {
+        "" => {
+            let mut stacks = client.stacks.iter().filter(|own| client.may_change(own));
+            stacks.any(|own| stack::strip_prefix(volume.name(), own).is_some())
+        }
+        stack => client.may_change(stack),
     }
 }
 
@@ -76,6 +94,9 @@ fn redact_summary(summary: &mut VolumeSummary, client: Option<&ApiClient>) {
 fn redact_volume(volume: &mut Volume, client: Option<&ApiClient>) {
     if !is_restricted(client) {
         return;
+    }
+    if !may_read_errors(client, volume) {
+        backup_errors::redact_volume(volume);
     }
 
     for operation in volume.operation.iter_mut().chain(&mut volume.history) {

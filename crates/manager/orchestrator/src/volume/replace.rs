@@ -170,6 +170,10 @@ fn stale_reason(volume: Option<&Volume>, task: &Task) -> String {
 
     let origin = volume.history.iter().rfind(|op| Some(op.generation) == generation);
     match origin.filter(|operation| !operation.error.is_empty()) {
+        // Every role reads this reason, and the error can have the output of the command.
+        Some(op) if !op.restore_command.is_empty() => {
+            format!("the restore of volume {name} failed: see 'swarmctl volume inspect {name}'")
+        }
         Some(op) => format!("the {} of volume {name} ended: {}", op.kind().noun(), op.error),
         None => format!("the task's copy of volume {name} is no longer current"),
     }
