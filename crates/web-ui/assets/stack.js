@@ -85,6 +85,8 @@
   const updateGutters = () => files().forEach(updateGutter);
   document.addEventListener("panel-loaded", ({ target }) => find("#files", target) && updateGutters());
   updateGutters();
+  // After Back and Forward, the browser restores the text without an input event.
+  addEventListener("pageshow", () => setTimeout(updateGutters));
 
   const addFile = () => {
     find("#files").append(find("#file-template").content.cloneNode(true));
@@ -123,12 +125,26 @@
     find(".gutter", file).children[line - 1]?.scrollIntoView({ block: "center" });
   };
 
+  // The inputs of the settings form, by the keys that they set in a service.
+  const SETTING_KEYS = { image: /^image$/, replicas: /^(deploy\.replicas|scale)$/, domain: /^(deploy\.)?x-http/, cpus: /cpus$/, memory: /(memory|mem_limit)$/ };
+
+  // Marks the input that has caused an error in the edited file, and returns the error with its label.
+  const markSetting = (form, error) => {
+    const [, service, key, problem] = error.match(/^services\.([^.]+)\.(\S+): (.*)/) ?? [];
+    const name = key && Object.keys(SETTING_KEYS).find((candidate) => SETTING_KEYS[candidate].test(key));
+    const input = name && find(`.service-settings [name=${name}]`, form);
+    if (!input || !form.elements.service.value.endsWith(service)) return null;
+    input.ariaInvalid = "true";
+    input.addEventListener("input", () => (input.ariaInvalid = null), { once: true });
+    return `${input.labels[0].firstChild.textContent}: ${problem}`;
+  };
+
   // Lists the errors. Each error that starts with a source position is also shown at its line, and links to its line.
   const showEditorErrors = (form, text) => {
     const rows = text.trim().split("\n").map((message) => {
       const [, name, line, rest] = message.match(/^(.+?):(\d+)(?::\d+)?: (.*)/) ?? [];
       const file = files().find((candidate) => fileName(candidate) === name);
-      if (!file) return createElement("p", {}, message);
+      if (!file) return createElement("p", {}, markSetting(form, rest ?? "") ?? message);
       find(".gutter", file).children[line - 1]?.classList.add("error");
       find(".highlight", file).children[line - 1]?.setAttribute("data-error", rest);
       const link = createElement("button", { type: "button", class: "link" }, `${name}, line ${line}`);
@@ -137,6 +153,7 @@
     });
     showError(form, ...rows);
     find("[role=alert] .link", form)?.click();
+    find("[aria-invalid]", form)?.focus();
   };
 
   const showStep = (isPreview) => {

@@ -35,7 +35,15 @@ pub(super) async fn apply(
     let draft = parse(&user, &fields)?;
 
     let result = server.0.deployer.apply(&client, &draft).await?;
-    let message = format!("Deployed revision {} of {}", result.revision, draft.stack());
+    let stack = draft.stack();
+    let message = if result.changes.is_empty() {
+        format!(
+            "Saved. No object of {stack} had to change, and it is at revision {}",
+            result.revision
+        )
+    } else {
+        format!("Deployed revision {} of {stack}", result.revision)
+    };
     Ok(with_warnings(message, &result.warnings))
 }
 

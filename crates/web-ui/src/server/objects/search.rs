@@ -6,8 +6,8 @@ use maud::{Html, html};
 use serde::Deserialize;
 use swarm_api::object::{Stored, TASK_LABEL};
 use swarm_api::route::effective_routes;
-use swarm_client::call;
 use swarm_client::engine::api_path;
+use swarm_client::{call, people};
 use swarm_docker_types::display::without_digest;
 use swarm_rpc::{GetClusterRequest, ListStacksRequest, ListVolumesRequest};
 
@@ -97,6 +97,12 @@ pub async fn cluster_objects(context: Context, Query(query): Query<SearchQuery>)
     for client in cluster.unwrap_or_default().api_clients.into_iter().filter(|c| c.is_listed()) {
         let link = html! { a href={ "/clients?q=" (client.name) } { (client.name) } };
         matches.add("client", &[&client.name], &client.id, || [link, text(client.role().as_str())]);
+    }
+
+    for person in people::list(&context.client).await?.people {
+        let url = api_path(&["users"], &[("q", person.name.as_str())]);
+        let row = || [html! { a href=(url) { (person.name) } }, text(person.method())];
+        matches.add("user", &[&person.name], "", row);
     }
 
     Ok(fragment_response(matches.render("Cluster objects", &html! {})))
