@@ -166,6 +166,10 @@ fn ssh_repository_is_built(f: &Fixture) {
     for service in ["app_web", "app_worker"] {
         f.cluster.wait_logged("m1", service, "built from git");
     }
+
+    f.git.remove("app/Dockerfile");
+    f.git.push("app", &service);
+    assert!(f.error("stack sync app").contains("its Dockerfile or context is missing now"));
 }
 
 fn lost_image_is_rebuilt(f: &Fixture) {

@@ -12,7 +12,7 @@ use swarm_api::stack_inputs;
 use swarm_rpc::{ApplyStackRequest, ErrorReason, GetClusterRequest, StackResult};
 
 pub use error::DeployError;
-pub use images::{BuildAuthor, ServiceBuild, StackBuilds, find_image_users};
+pub use images::{BuildAuthor, ServiceBuild, StackBuilds, check_skipped_builds, find_image_users};
 pub use pin::ResolveImage;
 
 use crate::error::CallError;

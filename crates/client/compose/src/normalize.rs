@@ -230,8 +230,9 @@ fn split_command(
     if shlex::split(&text.replace('#', "_"))
         .is_some_and(|uncommented| uncommented.len() > args.len())
     {
-        let message = "text after # is treated as a shell comment and ignored: quote it to keep it";
-        normalizer.report.warn(&view.node.position, &view.path, message);
+        let message = "the text after # is a comment in Docker Swarm, but not in Compose: remove it, \
+                       or put it in quotes to keep it";
+        normalizer.report.add_ambiguity(view.error(message));
     }
 
     let args = args.into_iter().map(|arg| Node::quoted(arg, &view.node.position)).collect();

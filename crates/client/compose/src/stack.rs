@@ -153,6 +153,8 @@ pub struct StackService {
     pub spec: ServiceSpec,
     /// Build configuration, if specified and the build files exist.
     pub build: Option<StackBuild>,
+    /// Whether the service has a `build` section whose files do not exist.
+    pub lacks_build_files: bool,
 }
 
 /// Build configuration for a service image.

@@ -10,6 +10,11 @@ pub enum DeployError {
     Call(#[from] CallError),
     #[error("{location}: failed to build image: {error}")]
     Build { location: String, error: ImageError },
+    #[error(
+        "{location}: the cluster has built this image, but its Dockerfile or context is missing now: \
+         restore that, or remove build to pull {image} from a registry"
+    )]
+    BuildFilesMissing { location: String, image: String },
     #[error("failed to push image {image}: {error}")]
     Push { image: String, error: ImageError },
     #[error(transparent)]
@@ -22,6 +27,7 @@ impl DeployError {
         match self {
             Self::Call(error) => !matches!(error, CallError::Rejected(_)),
             Self::Build { error, .. } => error.is_transient(),
+            Self::BuildFilesMissing { .. } => false,
             // The cluster registry accepts every image that was built, unless it is unavailable or
             // full.
             Self::Push { .. } | Self::Outdated(_) => true,

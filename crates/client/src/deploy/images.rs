@@ -21,6 +21,7 @@ use crate::engine::Engine;
 use crate::frontend::Frontend;
 use crate::image::signing::AutoSigner;
 use crate::image::{self, ImageError, PinnedImage, image_mut, registry, transfer};
+use crate::stack::list_services;
 use crate::{Client, call};
 
 /// The `build` section of a service.
@@ -56,6 +57,33 @@ pub fn find_image_users(stack: &StackSpec, builds: &mut [ServiceBuild]) {
         let image = normalize(service_image(stack, build.index).unwrap_or_default());
         build.users = by_image.remove(&image).unwrap_or_default();
     }
+}
+
+/// Fails if one of the services `skipped`, whose build files do not exist, runs an image that a
+/// deployment has built. It would otherwise get whatever a registry has under that name.
+pub async fn check_skipped_builds(
+    client: &Client,
+    stack: &StackSpec,
+    skipped: &[usize],
+) -> Result<(), DeployError> {
+    if skipped.is_empty() {
+        return Ok(());
+    }
+
+    let existing = list_services(client, &stack.name).await?;
+    for declared in skipped.iter().filter_map(|index| stack.services.get(*index)) {
+        let Some(spec) = &declared.spec else { continue };
+        let image = spec.container().map_or("", |container| &container.image);
+        let stored = existing.iter().find(|service| service.spec_name() == spec.name());
+        let label = stored.and_then(|stored| stored.labels()?.get(IMAGE_LABEL));
+
+        // Only a build puts a digest in the label that the Compose file does not have.
+        if label.is_some_and(|label| label.contains('@')) && !image.contains('@') {
+            let location = declared.location.clone();
+            return Err(DeployError::BuildFilesMissing { location, image: image.to_owned() });
+        }
+    }
+    Ok(())
 }
 
 fn spec_mut(stack: &mut StackSpec, index: usize) -> Option<&mut ServiceSpec> {

@@ -86,6 +86,10 @@ pub struct ConvertedStack {
     pub spec: StackSpec,
     /// The images to build. Those of in-memory files have no context, so they cannot be built.
     pub builds: Vec<ServiceBuild>,
+    /// Indexes of the services whose build files do not exist. See
+    /// `swarm_client::deploy::check_skipped_builds`.
+    #[serde(default)]
+    pub skipped_builds: Vec<usize>,
     /// Warnings, one line each.
     pub warnings: Vec<String>,
 }
@@ -110,7 +114,9 @@ impl From<&Stack> for ConvertedStack {
         }
 
         find_image_users(&spec, &mut builds);
-        Self { spec, builds, warnings: stack.warnings.clone() }
+        let skipped = stack.services.iter().enumerate().filter(|(_, s)| s.lacks_build_files);
+        let skipped_builds = skipped.map(|(index, _)| index).collect();
+        Self { spec, builds, skipped_builds, warnings: stack.warnings.clone() }
     }
 }
 

@@ -7,7 +7,7 @@ use swarm_api::time::UnixTime;
 use swarm_api::trust::ViolationReason;
 use swarm_api::{Service, UpdateState};
 use swarm_client::build::BuildRestriction;
-use swarm_client::deploy::{BuildAuthor, DeployError, Pipeline, StackBuilds};
+use swarm_client::deploy::{BuildAuthor, DeployError, Pipeline, StackBuilds, check_skipped_builds};
 use swarm_client::stack::{StackChange, list_services};
 use swarm_client::{CallError, Client, call};
 use swarm_rpc::{
@@ -256,6 +256,7 @@ impl Run<'_> {
             already_deployed: step != Step::Deploy,
         };
         let (mut stack, checkout) = source.load(repository, commit, &options).await?;
+        check_skipped_builds(&self.client, &stack.spec, &stack.skipped_builds).await?;
 
         if self.target.policy.has_host_access() {
             // An admin can roll back to a spec of a former operator, who could forge the label that

@@ -39,7 +39,7 @@ impl StackSource for ExternalClient {
             self.0.transmit().await.map_err(unavailable)?;
 
             let spec = stack_spec(&options.stack, commit);
-            let stack = ConvertedStack { spec, builds: Vec::new(), warnings: Vec::new() };
+            let stack = ConvertedStack { spec, ..ConvertedStack::default() };
             let loaded: LoadedCommit = (stack, Box::new(LocalContexts));
             Ok(loaded)
         })

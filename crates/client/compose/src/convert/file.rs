@@ -266,7 +266,7 @@ impl<'a> Converter<'a> {
             gid: gid.unwrap_or_else(|| "0".into()),
             mode: mode.unwrap_or(defaults::FILE_MODE),
         };
-        file_mode::warn_if_decimal(item, self.report);
+        file_mode::report_if_decimal(item, self.report);
         Ok((name, file))
     }
 }

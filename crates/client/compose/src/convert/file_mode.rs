@@ -28,8 +28,9 @@ pub fn parse(view: &View<'_>) -> Result<u32, Diagnostic> {
     }
 }
 
-/// Warns about values such as `mode: 440`, which is decimal (octal 0670) and usually unintended.
-pub fn warn_if_decimal(item: &View<'_>, report: &mut Report) {
+/// Reports values such as `mode: 440`, which is decimal (octal 0670) and usually unintended. Programs
+/// write decimal modes too, such as 256 for 0400, so one that is sensible only gets a warning.
+pub fn report_if_decimal(item: &View<'_>, report: &mut Report) {
     let Some(view) = item.get("mode") else { return };
     let Some(text) = view.node.scalar() else { return };
     let looks_octal = text.len() >= 3 && text.bytes().all(|b| (b'0'..=b'7').contains(&b));
@@ -37,7 +38,12 @@ pub fn warn_if_decimal(item: &View<'_>, report: &mut Report) {
         let bits = parse(&view).unwrap_or_default();
         let message =
             format!("{text} is parsed as decimal (octal 0{bits:o}): use 0{text} for octal");
-        report.warn(&view.node.position, &view.path, message);
+        let is_sensible = bits <= 0o777 && bits & 0o022 == 0;
+        if is_sensible {
+            report.warn(&view.node.position, &view.path, message);
+        } else {
+            report.add_ambiguity(view.error(message));
+        }
     }
 }
 

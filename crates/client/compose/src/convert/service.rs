@@ -77,7 +77,7 @@ impl<'a> Converter<'a> {
         let build = self.build_config(view);
         if view.get("image").is_none() && build.is_none() {
             let mut message = "no image specified: set the image key".to_owned();
-            if let Some(path) = self.missing_build_file.take() {
+            if let Some(path) = &self.missing_build_file {
                 message += &format!(", or create {} to build one", path.display());
             }
             self.report_error(entry, view, message);
@@ -127,7 +127,12 @@ impl<'a> Converter<'a> {
         self.apply_auto_update(view, &mut spec);
         self.apply_canary(&deploy, &mut spec);
 
-        StackService { key: entry.key.clone(), spec, build }
+        StackService {
+            key: entry.key.clone(),
+            spec,
+            build,
+            lacks_build_files: self.missing_build_file.is_some(),
+        }
     }
 
     fn task(&mut self, entry: &'a Entry, view: &View<'a>, deploy: &View<'a>) -> TaskSpec {

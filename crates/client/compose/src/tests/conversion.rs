@@ -158,12 +158,21 @@ fn converts_reference_names_targets_and_modes() {
     ] {
         assert_eq!(describe(lines), expected, "{lines}");
     }
-    let stack = load_text(&compose_file_with("secrets: [{source: key, mode: 440}]")).unwrap();
+    let error = load_text(&compose_file_with("secrets: [{source: key, mode: 440}]")).unwrap_err();
     assert_eq!(
-        stack.warnings,
-        ["<stdin>:4:35: services.web.secrets.mode: 440 is parsed as decimal (octal 0670): \
-             use 0440 for octal"]
+        error.to_string(),
+        "<stdin>:4:35: services.web.secrets.mode: 440 is parsed as decimal (octal 0670): \
+         use 0440 for octal"
     );
+    let stack = load_text(&compose_file_with("secrets: [{source: key, mode: 256}]")).unwrap();
+    assert!(stack.warnings[0].contains("(octal 0400)"), "{:?}", stack.warnings);
+}
+
+#[test]
+fn comment_in_a_command_does_not_drop_arguments() {
+    let text = compose_file_with("command: 'redis-server # tuned --requirepass x'");
+    let error = load_text(&text).unwrap_err().to_string();
+    assert!(error.contains("is a comment in Docker Swarm, but not in Compose"), "{error}");
 }
 
 #[test]

@@ -8,6 +8,7 @@ use clap::{Args, ValueEnum};
 use swarm_client::build::{LocalContexts, is_operator};
 use swarm_client::deploy::{
     BuildAuthor, DeployError, Pipeline, Prepared, ResolveImage, ServiceBuild, StackBuilds,
+    check_skipped_builds,
 };
 use swarm_client::file_warnings;
 use swarm_client::stack::StackChange;
@@ -107,13 +108,18 @@ impl DeployFlags {
             StoredVariables::load_stack(client, options).await?
         };
 
-        let ConvertedStack { mut spec, builds, warnings } = ConvertedStack::from(&loaded);
+        let ConvertedStack { mut spec, builds, skipped_builds, warnings } =
+            ConvertedStack::from(&loaded);
         if self.strict || self.change.dry_run {
             report_warnings(&warnings, self.strict)?;
         } else {
             print_new_warnings(client, &spec.name, &warnings, &loaded.warning_causes).await;
         }
         file_warnings::record(&mut spec, &loaded.warning_causes);
+        if !self.no_build {
+            let checked = check_skipped_builds(client, &spec, &skipped_builds).await;
+            checked.map_err(|error| convert_error(client, error))?;
+        }
 
         let request =
             ApplyStackRequest { spec: Some(spec), prune: self.prune, ..Default::default() };
@@ -153,14 +159,7 @@ impl DeployFlags {
         };
 
         let Prepared { mut request, unpinned, warnings } =
-            pipeline.prepare(request).await.map_err(|error| match error {
-                DeployError::Call(error) => client.convert_error(error),
-                DeployError::Outdated(error) => anyhow!(
-                    "{error}: try again, or add --resolve-image changed to use the image that the \
-                     cluster has"
-                ),
-                other => other.into(),
-            })?;
+            pipeline.prepare(request).await.map_err(|error| convert_error(client, error))?;
         print_warnings(&warnings);
         if !unpinned.is_empty() {
             warn_unpinned(&Vec::from_iter(unpinned).join(", "));
@@ -173,6 +172,16 @@ impl DeployFlags {
             }
         }
         Ok(request)
+    }
+}
+
+fn convert_error(client: &Client, error: DeployError) -> anyhow::Error {
+    match error {
+        DeployError::Call(error) => client.convert_error(error),
+        DeployError::Outdated(error) => anyhow!(
+            "{error}: try again, or add --resolve-image changed to use the image that the cluster has"
+        ),
+        other => other.into(),
     }
 }
 
