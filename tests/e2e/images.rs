@@ -117,7 +117,8 @@ fn pulls_fall_back_to_peers_without_registry() {
     assert_eq!(rejected.current_state, "Rejected");
 
     let rule = format!("{REGISTRY_ADDR}/shop");
-    cluster.ctl("m1", &["trust", "policy", "add", "--key", TRUSTED_KEY, &rule]).ok();
+    let add = ["trust", "policy", "add", "--allow-unmatched", "--key", TRUSTED_KEY, &rule];
+    cluster.ctl("m1", &add).ok();
     let [_, modified] = ["intact", "modified"].map(|name| {
         let image = signing.signed(&format!("shop/{name}"));
         cluster.ctl("m1", &["image", "pull", &image.reference]).ok();

@@ -27,7 +27,18 @@ fn signers(cluster: &Cluster, image: &str) -> String {
 fn promotes_between_registries(cluster: &Cluster, images: &SignedImages<'_>) {
     let promote = |from: &str, to: &str| cluster.ctl("m1", &["registry", "promote", from, to]);
     cluster
-        .ctl("m1", &["trust", "policy", "add", "--key", TRUSTED_KEY, "localhost:5100/prod"])
+        .ctl(
+            "m1",
+            &[
+                "trust",
+                "policy",
+                "add",
+                "--allow-unmatched",
+                "--key",
+                TRUSTED_KEY,
+                "localhost:5100/prod",
+            ],
+        )
         .ok();
     let run = |name: &str, image: &str| {
         let flags = ["service", "create", "--constraint", "node.role==worker", "--name", name];

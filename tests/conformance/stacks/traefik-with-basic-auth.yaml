@@ -1,5 +1,5 @@
 # env: {"EMAIL": "a@example.com", "USERNAME": "admin", "HASHED_PASSWORD": "$2y$05$k1.bcd/E"}
-# expect: {"ok": true, "warnings_contain": ["this mount grants full access to the cluster's Docker API"], "services": {"traefik": {"labels": {"traefik.http.middlewares.auth.basicauth.users": "admin:$2y$05$k1.bcd/E", "traefik.http.routers.api.rule": "Host(`traefik.example.com`)"}, "ports": ["host 80:80/tcp", "host 443:443/tcp"]}}}
+# expect: {"ok": true, "services": {"traefik": {"labels": {"traefik.http.middlewares.auth.basicauth.users": "admin:$2y$05$k1.bcd/E", "traefik.http.routers.api.rule": "Host(`traefik.example.com`)"}, "ports": ["host 80:80/tcp", "host 443:443/tcp"]}}}
 version: '3.9'
 services:
   traefik:

@@ -145,7 +145,8 @@ impl Fixture {
         let revision = self.revision();
         self.git.push("shop", file);
         let url = self.git.http_url("shop");
-        self.shell(&format!("swarmctl stack follow -d --credentials git shop {url}")).ok();
+        self.shell(&format!("swarmctl stack follow --insecure -d --credentials git shop {url}"))
+            .ok();
         eventually("the commit is deployed", || {
             if self.revision() > revision {
                 return Ok(());

@@ -2,6 +2,7 @@
 
 mod create;
 mod ls;
+mod resume;
 mod rm;
 
 use anyhow::Result;
@@ -20,6 +21,8 @@ pub enum ApiClientCommand {
     /// List API clients
     #[command(alias = "list")]
     Ls(ls::LsFlags),
+    /// Give clients, users and identity providers back the access that a recovery has suspended
+    Resume(resume::ResumeFlags),
     /// Revoke API clients and close their connections; for a person, end all sessions
     #[command(aliases = ["remove", "revoke"])]
     Rm(rm::RmFlags),
@@ -31,6 +34,7 @@ impl ApiClientCommand {
         match self {
             Self::Create(flags) => flags.run(client).await,
             Self::Ls(flags) => flags.run(client).await,
+            Self::Resume(flags) => flags.run(client).await,
             Self::Rm(flags) => flags.run(client).await,
         }
     }

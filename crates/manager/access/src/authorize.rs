@@ -143,8 +143,13 @@ fn find_client(view: &View, client_id: &str) -> Result<ApiClient, Status> {
             .ok_or_else(|| Status::permission_denied(format!("stack {stack} is not followed")));
     }
 
-    let client = view.client(client_id).filter(|client| !client.visitor).cloned();
-    client.ok_or_else(|| Status::permission_denied("this client was removed from the swarm"))
+    match view.client(client_id).filter(|client| !client.visitor) {
+        Some(client) if client.suspended => Err(Status::permission_denied(
+            "this client is suspended since the cluster was recovered",
+        )),
+        Some(client) => Ok(client.clone()),
+        None => Err(Status::permission_denied("this client was removed from the swarm")),
+    }
 }
 
 /// Returns the API client that sent an authorized request, or `None` if the caller is not a client

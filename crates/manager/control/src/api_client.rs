@@ -13,8 +13,8 @@ use swarm_rpc::prelude::*;
 
 use crate::context::{ControlContext, stored_cluster};
 use crate::operator::ownership::has_members;
-use crate::policy;
 use crate::sign_in::people;
+use crate::{policy, stack};
 
 /// Maximum number of clients, users and identity providers. The full list is sent to every node.
 const MAX_CLIENTS: usize = 256;
@@ -251,8 +251,27 @@ pub async fn remove(
     request: RemoveApiClientRequest,
 ) -> Result<RemoveApiClientResponse, ApiError> {
     let now = context.clock.now();
-    let notes = context.write_idempotent(|tx| revoke(tx, &request.client, now)).await?;
-    Ok(RemoveApiClientResponse { notes: notes.unwrap_or_default() })
+    let written = context.write_idempotent(|tx| {
+        for client in revoked_callers(tx.view(), &request.client) {
+            stack::follow::suspend_followed_by(context, tx, &client)?;
+        }
+        revoke(tx, &request.client, now)
+    });
+    Ok(RemoveApiClientResponse { notes: written.await?.unwrap_or_default() })
+}
+
+/// Returns the callers that lose their access with `reference`, which for a provider includes everyone
+/// who has signed in through it. A person without a session has only a name.
+fn revoked_callers(view: &View, reference: &str) -> Vec<ApiClient> {
+    let mut callers: Vec<ApiClient> = find_clients(view, reference).cloned().collect();
+    let ids: BTreeSet<String> = callers.iter().map(|client| client.id.clone()).collect();
+    callers.extend(view.clients().filter(|client| ids.contains(&client.provider_id)).cloned());
+
+    let of_provider = view.all::<Person>().filter(|person| ids.contains(&person.provider_id));
+    for person in find_people(view, reference).chain(of_provider) {
+        callers.push(ApiClient { name: person.name.clone(), ..ApiClient::default() });
+    }
+    callers
 }
 
 /// Returns sentences about what remains.

@@ -20,6 +20,7 @@ mod log_settings;
 mod remote_access;
 pub mod root_ca;
 mod rpc;
+pub mod suspension;
 
 /// Name of the singleton cluster object.
 pub const CLUSTER_NAME: &str = "default";

@@ -1,5 +1,6 @@
 //! Offline disaster recovery from a manager's state directory or a snapshot. One node becomes the
-//! only manager and the other managers become workers; all other state is preserved.
+//! only manager and the other managers become workers. Credentials are suspended, and all other
+//! state is preserved.
 //!
 //! All operations are blocking. Because certificates may have expired, a new certificate is issued
 //! with the root CA key stored in the state. The node writes its remaining files.
@@ -27,6 +28,7 @@ use crate::raft::join::{RAFT_DIR, new_raft_id};
 use crate::raft::membership::apply_role;
 use swarm_access::authorize::is_removed;
 use swarm_access::error::ApiError;
+use swarm_control::cluster::suspension::suspend_access;
 use swarm_identity::ca::{new_node, sign, trusted_roots};
 use swarm_orchestrator::volume::recovery::{await_confirmation, await_inventories};
 
@@ -213,6 +215,7 @@ pub fn restore(
         skip_volume_generations(tx, UnixTime::from(now))?;
         install_sole_manager(tx, new_manager, raft_id)?;
         set_recovery_id(tx, raft_id, now)?;
+        suspend_access(tx, UnixTime::from(now))?;
         if !new_manager.has_consent {
             await_confirmation(tx, Id::new(&new_manager.node_id))?;
         }

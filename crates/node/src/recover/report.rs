@@ -18,8 +18,9 @@ const VOLUME_WARNING: &str = "services with volumes wait until you have started 
     node; if a node joined after this state was saved, check the volumes that it had, because they \
     can return with older data or none";
 /// Effect of a recovery on revoked credentials.
-const ACCESS_WARNING: &str = "the nodes, clients and join tokens in this state are valid, even if \
-    they were removed or rotated later; if so, repeat that after the recovery";
+const ACCESS_WARNING: &str = "the join tokens are replaced, and clients, users and identity \
+    providers are suspended until you run 'swarmctl client resume' on this node; if you removed a \
+    node after this state was saved, remove it again";
 /// Effect of a recovery on autolock.
 const AUTOLOCK_WARNING: &str = "the manager starts unlocked once, and then requires the unlock key \
     in this state; run 'swarmctl cluster unlock-key' to display that key before the next restart";

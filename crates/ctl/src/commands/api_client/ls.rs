@@ -59,6 +59,7 @@ fn format_expiry(client: &ApiClient, now: SystemTime) -> String {
         Ok(remaining) if remaining > 0 && !client.expired => {
             format!("in {}", human_duration(Duration::from_nanos(remaining)).to_lowercase())
         }
+        _ if client.suspended => "suspended".into(),
         _ => "expired".into(),
     }
 }

@@ -122,6 +122,11 @@ impl InitFlags {
         self.print_port_note(client).await?;
         if self.force_new_cluster {
             warn_about_volumes(&node_id);
+            output::diagnostic(
+                "note: the join tokens are new, and clients, users and identity providers are \
+                 suspended; remove those that you had revoked, and then run 'swarmctl client resume \
+                 --all'",
+            );
         }
         if self.advertise_addr.is_empty() {
             print_address_note(client, Role::Worker).await?;

@@ -28,6 +28,8 @@ crate::control_service! {
         audit |request, _| format!("join token {:.12}", request.digest);
     create_api_client(CreateApiClientRequest) -> CreateApiClientResponse = api_client::create,
         audit |request, _| format!("client {}", request.name);
+    resume_api_clients(ResumeApiClientsRequest) -> ResumeApiClientsResponse = super::suspension::resume,
+        audit |request, _| super::suspension::describe(request);
     remove_api_client(RemoveApiClientRequest) -> RemoveApiClientResponse = api_client::remove,
         audit |request, view| api_client::describe(view, &request.client);
 }

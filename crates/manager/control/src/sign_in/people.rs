@@ -57,9 +57,10 @@ pub fn record(
     now: UnixTime,
 ) -> Result<u64, ApiError> {
     let source = if provider_id.is_empty() { id } else { provider_id };
-    if tx.view().client(source).is_none() {
+    let Some(source) = tx.view().client(source) else {
         return Err(ApiError::Conflict("your access has just changed: sign in again".into()));
-    }
+    };
+    crate::cluster::suspension::check_active(source)?;
 
     tx.retain_rows(|person: &Person| person.id == id || is_remembered(person, now))?;
     let stored = tx.view().get::<Person>(Id::new(id)).cloned();

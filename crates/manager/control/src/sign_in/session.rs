@@ -203,9 +203,10 @@ fn mark_used(
 
 fn add_session(tx: &mut Transaction, new: &ApiClient, now: SystemTime) -> Result<(), ApiError> {
     // A provider gets another ID when its rules change.
-    if tx.view().client(&new.provider_id).is_none() {
+    let Some(provider) = tx.view().client(&new.provider_id) else {
         return Err(ApiError::Conflict("the provider has just changed: sign in again".into()));
-    }
+    };
+    crate::cluster::suspension::check_active(provider)?;
 
     let is_session = |client: &ApiClient| client.kind() == ClientKind::Session;
     let is_own = |client: &ApiClient| {

@@ -263,6 +263,7 @@ fn admit(
     now: UnixTime,
 ) -> Result<Result<SignInResponse, ApiError>, ApiError> {
     let (mut user, stored) = read_again(tx.view(), verified)?;
+    crate::cluster::suspension::check_active(&user)?;
     let is_invited = verified.new_credential.is_some();
     let mut credential = verified.new_credential.clone().unwrap_or(stored);
 

@@ -109,3 +109,43 @@ async fn only_operators_accept_stacks() {
     assert_eq!(stored_clients(&context)[0].stacks, ["shop"]);
     assert_eq!(stored_clients(&context)[0].images, ["base/*"]);
 }
+
+#[tokio::test]
+async fn recovery_suspends_each_client_until_an_admin_resumes_it() {
+    use crate::cluster::suspension;
+
+    let context = context_with_root().await;
+    for name in ["ci", "former"] {
+        api_client::create(&context, create_request(name)).await.unwrap();
+    }
+    let tokens = || context.store.view().cluster().unwrap().root_ca.clone().unwrap().join_tokens;
+    let usable = || {
+        let clients = stored_clients(&context).into_iter().filter(|client| !client.expired);
+        clients.map(|client| client.name).collect::<Vec<_>>()
+    };
+
+    let old_tokens = tokens();
+    context.write(|tx| suspension::suspend_access(tx, context.clock.now())).await.unwrap();
+    assert_ne!(tokens(), old_tokens);
+    assert!(usable().is_empty());
+    assert!(
+        stored_clients(&context).iter().all(|client| suspension::check_active(client).is_err())
+    );
+
+    let request = |name: &str| ResumeApiClientsRequest { clients: vec![name.into()] };
+    assert!(suspension::resume(&context, request("typo")).await.is_err());
+    assert_eq!(suspension::resume(&context, request("ci")).await.unwrap().names, ["ci"]);
+    assert_eq!(usable(), ["ci"]);
+}
+
+#[tokio::test]
+async fn removal_of_a_client_suspends_the_stack_that_it_follows() {
+    let context = context_with_root().await;
+    api_client::create(&context, create_request("ci")).await.unwrap();
+    let follow = Some(StackFollow { followed_by: "ci".into(), ..StackFollow::default() });
+    let stack = Stack { follow, ..crate::stack::revision::new_stack("s1".into(), "shop") };
+    context.store.transact(context.clock.now(), |tx| tx.create(stack.clone())).await.unwrap();
+
+    api_client::remove(&context, RemoveApiClientRequest { client: "ci".into() }).await.unwrap();
+    assert_eq!(stored::<Stack>(&context, "shop").follow.unwrap().state(), SyncState::Suspended);
+}

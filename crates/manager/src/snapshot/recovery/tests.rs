@@ -126,6 +126,8 @@ async fn restores_snapshot_on_new_node() {
     let (manager, view) = start_manager(&target, identity).await;
     let secret = view.get::<Secret>(Id::new("s1")).unwrap().spec.clone().unwrap();
     assert_eq!(secret.data, b"hidden");
+    let tokens = |view: &View| view.cluster().unwrap().root_ca.clone().unwrap().join_tokens;
+    assert_ne!(tokens(&view), tokens(&recovered.view));
     assert_eq!(view.get::<Node>(Id::new("n9")).unwrap().hostname(), "new");
     assert_eq!(
         view.get::<Volume>(Id::new("v1")).unwrap().history[0].phase(),

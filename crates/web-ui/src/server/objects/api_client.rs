@@ -91,7 +91,8 @@ fn expiry(client: &ApiClient, now: SystemTime) -> Html {
     let expiry_nanos = expires_at.map_or(0, to_nanos);
     let expires_soon = expiry_nanos <= unix_nanos(now + EXPIRY_WARNING);
     html! {
-        @if client.expired || expiry_nanos <= unix_nanos(now) { span.danger { "expired" } }
+        @if client.suspended { span.danger { "suspended" } }
+        @else if client.expired || expiry_nanos <= unix_nanos(now) { span.danger { "expired" } }
         @else { span.warning[expires_soon] { (time_element(expires_at)) } }
     }
 }
