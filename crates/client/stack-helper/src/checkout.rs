@@ -6,7 +6,7 @@ use std::io;
 use std::path::Path;
 
 use swarm_git::limits::FETCH_TIMEOUT;
-use swarm_git::protocol::{Channel, OmittedPath};
+use swarm_git::protocol::Channel;
 use swarm_git_sandbox::confinement::{self, CHECKOUT_DIR};
 use swarm_git_sandbox::fetch;
 use swarm_stack_source::protocol::{LoadRequest, respond_stack};
@@ -35,17 +35,7 @@ fn load(
     LoadRequest { options, omitted }: &LoadRequest,
     contexts: &mut Contexts,
 ) -> Result<ConvertedStack, SourceError> {
-    let mut stack = match convert::load_directory(Path::new(CHECKOUT_DIR), options) {
-        Ok(stack) => stack,
-        Err(error) => {
-            let mut lines = vec![error.message.clone()];
-            lines.extend(notes(&error.message, omitted));
-            return Err(SourceError::new(error.kind, lines.join("\n")));
-        }
-    };
-
-    let notes = notes(&stack.warnings.join("\n"), omitted);
-    stack.warnings.extend(notes);
+    let mut stack = convert::load_checkout(Path::new(CHECKOUT_DIR), options, omitted)?;
 
     for build in &mut stack.builds {
         let digest = contexts.input_digest(&build.options, omitted).map_err(|error| {
@@ -56,17 +46,4 @@ fn load(
 
     contexts.save_digests();
     Ok(stack)
-}
-
-/// Explains the omitted paths that `diagnostics` may refer to.
-fn notes(diagnostics: &str, omitted: &[OmittedPath]) -> Vec<String> {
-    let mut notes = Vec::new();
-    for entry in omitted {
-        if let Some(name) = entry.path.file_name()
-            && diagnostics.contains(&*name.to_string_lossy())
-        {
-            notes.push(entry.to_string());
-        }
-    }
-    notes
 }
