@@ -102,6 +102,9 @@ impl Tracker {
 
         let mut messages = Vec::new();
         for task in tasks.iter().filter(|task| task.has_failed()) {
+            if self.is_old_orphan(task) {
+                continue;
+            }
             self.failed_task_ids.insert(task.id.clone());
             let failure = task.describe_failure();
             if self.reported_failures.insert(failure.clone()) {
@@ -146,6 +149,12 @@ impl Tracker {
     ) -> Option<Status> {
         let follows_rollback = false;
         self.own_change.as_mut()?.check(service, rollout, follows_rollback).filter(Status::is_final)
+    }
+
+    /// Returns whether the task had lost its node before the wait, and so says nothing about the change.
+    fn is_old_orphan(&self, task: &Task) -> bool {
+        task.state() == TaskState::Orphaned
+            && self.initial_task_ids.as_ref().is_some_and(|ids| ids.contains(&task.id))
     }
 
     /// Delays the success while a running task does not answer, and fails at the ready timeout.

@@ -128,6 +128,7 @@ fn truncated_errors(tasks: &[Task]) -> Vec<String> {
         let mut others = tasks.iter().filter(|other| other.service_id == task.service_id);
         others.all(|other| other.spec_version <= task.spec_version)
     });
+    failed.retain(|task| task.state() != swarm_api::TaskState::Orphaned);
     failed.retain(|task| task.status_reason().chars().count() > ERROR_WIDTH);
     failed.into_iter().map(Task::describe_failure).collect()
 }

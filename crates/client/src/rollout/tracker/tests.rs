@@ -332,3 +332,9 @@ fn deployment_does_not_report_an_earlier_scheduled_run() {
     let progress = wait.observe(State::Failed, 0, &[failed(1)]);
     assert_eq!((progress.is_scheduled, progress.status), (true, Status::Done));
 }
+
+#[test]
+fn task_of_a_node_that_was_removed_earlier_is_not_reported() {
+    let tasks = [task(1, 0, TaskState::Orphaned, TaskState::Shutdown), running(1)];
+    assert!(Fixture::converging().observe(State::Converged, 1, &tasks).messages.is_empty());
+}
