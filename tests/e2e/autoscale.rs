@@ -66,8 +66,12 @@ fn routed_service_sleeps_wakes_and_scales_by_requests() {
     assert_eq!(get(&cluster, "m3"), "one");
 
     wait_for_replicas(&cluster, "app_web", "0/0 (sleeping)");
-    deploy(&cluster, "two");
-    assert_eq!(replicas(&cluster, "app_web"), "0/0 (sleeping)", "a deployment must not wake it");
+    let output = deploy(&cluster, "two");
+    assert!(
+        output.contains("app_web: 1 out of 1 tasks"),
+        "the new version must be tested: {output}"
+    );
+    wait_for_replicas(&cluster, "app_web", "0/0 (sleeping)");
     cluster.lab().disconnect("m1").expect("failed to partition node");
     assert_eq!(get(&cluster, "m2"), "two", "the request must wait for the next leader");
 
@@ -86,9 +90,9 @@ fn routed_service_sleeps_wakes_and_scales_by_requests() {
     wait_for_replicas(&cluster, "app_echo", "0/0 (sleeping)");
 }
 
-fn deploy(cluster: &Cluster, version: &str) {
+fn deploy(cluster: &Cluster, version: &str) -> String {
     let file = STACK.replace("VERSION", version);
-    cluster.shell("m1", &format!("swarmctl stack deploy -c - app <<'YAML'{file}YAML\n")).ok();
+    cluster.shell("m1", &format!("swarmctl stack deploy -c - app <<'YAML'{file}YAML\n")).ok()
 }
 
 fn replicas(cluster: &Cluster, service: &str) -> String {

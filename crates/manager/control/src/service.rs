@@ -471,7 +471,7 @@ fn require_spec(spec: Option<ServiceSpec>) -> Result<ServiceSpec, ApiError> {
 fn apply_spec(
     view: &View,
     mut service: Service,
-    spec: ServiceSpec,
+    mut spec: ServiceSpec,
     now: UnixTime,
 ) -> Result<Service, ApiError> {
     let name = spec.name();
@@ -509,6 +509,13 @@ fn apply_spec(
     service.previous_spec_version = service.spec_version;
     if task_defining_fields(&spec) != task_defining_fields(&old_spec) {
         service.spec_version = service.version();
+        // Only a task can show that the new version works. The autoscaler stops it again.
+        if service.is_sleeping()
+            && spec.autoscale.is_some()
+            && let Some(service_spec::Mode::Replicated(mode)) = &mut spec.mode
+        {
+            mode.replicas = mode.replicas.max(1);
+        }
     }
     revision::replace_spec(&mut service, spec.clone(), now.into());
     if keeps_target {

@@ -79,7 +79,10 @@ impl Phase {
     fn of(view: &View, service: &Service) -> Self {
         if service.is_sleeping() {
             Self::Sleeping
-        } else if service.is_updating() || running_tasks(view, service).next().is_none() {
+        } else if service.is_updating()
+            || running_tasks(view, service).next().is_none()
+            || service.find_unanswered(running_tasks(view, service)).is_some()
+        {
             Self::Unsettled
         } else {
             Self::Serving { spec_version: service.spec_version }
