@@ -97,8 +97,11 @@ impl Subscription {
         // The first call comes before any request, and later nodes have no earlier tasks.
         if self.reads_deleted_tasks() && self.nodes.is_empty() {
             for node in view.all::<Node>() {
-                let progress =
-                    NodeProgress { is_archive_unrequested: true, ..NodeProgress::new(now) };
+                let progress = NodeProgress {
+                    is_archive_unrequested: true,
+                    deleted_tasks: DeletedTasks::new(view, node, &self.selector.service_ids),
+                    ..NodeProgress::new(now)
+                };
                 self.nodes.insert(node.id().to_owned(), progress);
             }
         }
@@ -177,6 +180,14 @@ impl Subscription {
         let is_stalled = self.sink.capacity() == 0;
 
         for (node_id, progress) in &mut self.nodes {
+            if let Some(service) = progress.deleted_tasks.take_withheld() {
+                let node = hostname(view, node_id);
+                errors.archive_errors.push(format!(
+                    "node {node} has lines of {service} that are not shown, because the node no \
+                     longer meets the service's constraints"
+                ));
+            }
+
             // Docker's clients fail on a read error, which must not happen for every service while
             // any node is down.
             let read_errors = if progress.service_by_task.is_empty() {
@@ -352,6 +363,11 @@ impl NodeProgress {
         if self.is_resuming {
             // Request none of the existing lines.
             options.tail = 0;
+        }
+        if self.service_by_task.is_empty() && !self.deleted_tasks.is_trusted() {
+            // One line shows that the node has a log. The text of a search may be confidential.
+            options.tail = 1;
+            options.search.clear();
         }
         SubscriptionMessage {
             id: id.to_owned(),

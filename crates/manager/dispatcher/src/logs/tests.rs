@@ -288,6 +288,39 @@ async fn reads_deleted_tasks_only_of_the_selected_service_and_names_missing_node
     assert!(batches.recv().await.is_none());
 }
 
+#[tokio::test(start_paused = true)]
+async fn worker_outside_the_constraints_neither_sees_a_search_nor_adds_lines() {
+    let (store, broker) = setup().await;
+    let mut service = store.view().get::<Service>(Id::new("s1")).unwrap().clone();
+    let placement = Placement { constraints: vec!["node.id==n2".into()], ..Placement::default() };
+    let task = TaskSpec { placement: Some(placement), ..TaskSpec::default() };
+    service.spec.as_mut().unwrap().task = Some(task);
+    store.transact(UnixTime::EPOCH, |tx| tx.update(service.clone())).await.unwrap();
+
+    let mut requests = ["n1", "n2"].map(|node| broker.listen(Id::new(node)));
+    let selector = LogSelector { service_ids: vec!["web".into()], task_ids: Vec::new() };
+    let search = "token".to_owned();
+    let options = LogOptions { tail: -1, include_replaced: true, search, ..Default::default() };
+    let request = SubscribeLogsRequest { selector: Some(selector), options: Some(options) };
+    let mut batches = broker.subscribe(request).unwrap();
+
+    for (index, (node, search)) in [("n1", ""), ("n2", "token")].into_iter().enumerate() {
+        let request = requests[index].recv().await.unwrap();
+        assert_eq!(request.options.unwrap().search, search);
+        let mut message = log_line(&request.id, "gone", node, true);
+        message.messages[0].context.as_mut().unwrap().service_id = "s1".into();
+        assert!(broker.publish(Id::new(node), message).await);
+    }
+
+    let mut all = SubscribeLogsMessage::default();
+    while let Some(batch) = batches.recv().await {
+        all.messages.extend(batch.messages);
+        all.archive_errors.extend(batch.archive_errors);
+    }
+    assert!(all.messages.len() == 1 && all.messages[0].data == b"n2", "{all:?}");
+    assert!(all.archive_errors[0].starts_with("node n1 has lines of web"), "{all:?}");
+}
+
 #[tokio::test]
 async fn rejects_reversed_time_range() {
     let (_store, broker) = setup().await;
