@@ -87,6 +87,12 @@ impl Rollout {
         self.progress.status.is_final()
     }
 
+    /// Returns whether some tasks have yet to run or, for a job, to complete.
+    fn is_starting(&self) -> bool {
+        let (done, desired) = self.progress.done_and_desired;
+        done < desired && !self.is_finished()
+    }
+
     /// Returns whether the comparison of a canary release should be requested again.
     fn is_canary_poll_due(&self, cache: &Cache) -> bool {
         let service = cache.services.get(&self.target.service_id);
@@ -352,6 +358,7 @@ impl Waiter {
 
         let tasks_by_service = current_tasks_by_service(&self.cache);
         let awaiting_restart = restarts::awaiting_restart(&self.cache, &self.rollouts);
+        let is_any_starting = self.rollouts.iter().any(Rollout::is_starting);
 
         for entry in self.rollouts.iter_mut().filter(|entry| !entry.is_finished()) {
             let id = entry.target.service_id.as_str();
@@ -366,6 +373,10 @@ impl Waiter {
             let tasks = tasks_by_service.get(id).map(Vec::as_slice).unwrap_or_default();
             let volumes = &volumes_with_operations(&self.cache, service);
             let elapsed = now - self.started_at;
+            // An application cannot answer while the image of its database is being pulled.
+            if is_any_starting {
+                entry.tracker.postpone_answer(elapsed);
+            }
             let mut progress =
                 entry.tracker.advance(&Observation { service, rollout, tasks, volumes, elapsed });
 

@@ -157,6 +157,13 @@ impl Tracker {
             && self.initial_task_ids.as_ref().is_some_and(|ids| ids.contains(&task.id))
     }
 
+    /// Starts the time for an answer again, at `elapsed`.
+    pub fn postpone_answer(&mut self, elapsed: Duration) {
+        if let Some((_, since)) = &mut self.unanswered {
+            *since = elapsed;
+        }
+    }
+
     /// Delays the success while a running task does not answer, and fails at the ready timeout.
     fn check_answers(
         &mut self,

@@ -193,7 +193,7 @@ fn of_unanswered(view: &View, service: &Service, now: UnixTime) -> Option<Deploy
     // A revision of the stack may repair a service without changing it, as through its database.
     let stack = view.by_name::<Stack>(stack_of(service));
     let revised_at = stack.and_then(|stack| stack.revisions.last()?.created_at).map(UnixTime::from);
-    let started_at = task.running_since.map(UnixTime::from);
+    let started_at = task.running_since.map(UnixTime::from).max(last_start(view, service, now));
     let since = started_at.max(deployed_at(service)).max(revised_at).unwrap_or(now);
 
     let deadline = since + service.ready_timeout();
@@ -205,6 +205,33 @@ fn of_unanswered(view: &View, service: &Service, now: UnixTime) -> Option<Deploy
         finished_at: Some(deadline.into()),
         ..failure(service, reason, Some(task), now)
     })
+}
+
+/// Returns when the other services in the stack of `service` have started, or `now` if one is still
+/// starting. An application cannot answer while the image of its database is being pulled.
+fn last_start(view: &View, service: &Service, now: UnixTime) -> Option<UnixTime> {
+    let stack = stack_of(service);
+    if stack.is_empty() {
+        return None;
+    }
+
+    let mut last = None;
+    for other in view.by_stack::<Service>(stack) {
+        if other.id == service.id || other.schedule().is_some() || other.is_one_off() {
+            continue;
+        }
+        // A restart is not part of the deployment.
+        let tasks = view.tasks_by_service(other.id());
+        for task in tasks.filter(|task| task.should_run() && task.restart_count == 0) {
+            let started_at = if other.is_job() {
+                other.latest_run().and_then(|run| run.finished_at)
+            } else {
+                task.running_since
+            };
+            last = last.max(Some(started_at.map_or(now, UnixTime::from)));
+        }
+    }
+    last
 }
 
 /// Returns a failure if the service's tasks keep exiting or cannot be scheduled.

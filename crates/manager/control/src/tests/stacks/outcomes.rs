@@ -868,3 +868,29 @@ fn return_to_a_failed_commit_is_not_synced() {
         assert_eq!(status.failure.unwrap().commit, "bad");
     });
 }
+
+#[test]
+fn time_for_an_answer_starts_when_the_whole_stack_has_started() {
+    run(async {
+        let mut shop = Shop::new();
+        let stack = shop_with(|stack| {
+            let ports = vec![PortConfig { target: 80, ..Default::default() }];
+            web(stack).endpoint = Some(EndpointSpec { ports, ..Default::default() });
+            stack.services.push(declare(job("shop_migrate", "app:1")));
+        });
+        deploy(&shop.context, stack).await.unwrap();
+        shop.advance(1).await;
+        shop.world.edit::<Task>(&shop.running_task().id, |task| {
+            let listening = Some(ListeningSockets::default());
+            task.status.as_mut().unwrap().observations =
+                Some(TaskObservations { listening, ..Default::default() });
+        });
+
+        shop.advance(600).await;
+        shop.world.complete_running_tasks(&stored::<Service>(&shop.context, "shop_migrate").id);
+        for (seconds, expected) in [(100, "deploying"), (30, "failed")] {
+            shop.advance(seconds).await;
+            assert_eq!(shop.results().await, [expected]);
+        }
+    });
+}
