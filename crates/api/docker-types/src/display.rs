@@ -80,27 +80,29 @@ pub fn mode(service: &Service) -> String {
     service.mode_name().replace('-', " ")
 }
 
-/// Formats the ports bound on the task's node, such as `*:8080->80/tcp`.
+/// Formats the ports bound on the task's node, such as `*:8080->80/tcp`. Like Docker, it lists each
+/// port, unless there are too many for a line.
 pub fn host_ports(task: &Task) -> String {
-    let Some(status) = &task.status else { return String::new() };
+    const MAX_LISTED: usize = 20;
 
-    let mut parts = Vec::new();
-    for port in status.host_ports.iter().filter(|port| port.mode() == PublishMode::Host) {
-        let host = swarm_api::port::format_host(&port.host_ip);
-        let protocol = swarm_api::port::protocol_name(port.protocol());
-        parts.push(format!("{host}:{}->{}/{protocol}", port.published, port.target));
+    let bound = task.status.iter().flat_map(|status| &status.host_ports);
+    let bound: Vec<&PortConfig> = bound.filter(|port| port.mode() == PublishMode::Host).collect();
+    if bound.len() > MAX_LISTED {
+        return format_ranges(bound);
     }
-    parts.join(",")
+    bound.into_iter().map(|port| format_range(port, 1)).collect::<Vec<_>>().join(",")
 }
 
 /// Formats ingress ports, merging consecutive ports into ranges such as `*:80-81->80-81/tcp`.
 pub fn ports(ports: &[PortConfig]) -> String {
-    let mut ingress: Vec<&PortConfig> =
-        ports.iter().filter(|p| p.is_ingress() && p.published != 0).collect();
-    ingress.sort_by_key(|p| (p.protocol, &p.host_ip, p.published));
+    format_ranges(ports.iter().filter(|p| p.is_ingress() && p.published != 0).collect())
+}
+
+fn format_ranges(mut ports: Vec<&PortConfig>) -> String {
+    ports.sort_by_key(|p| (p.protocol, &p.host_ip, p.published));
 
     let mut ranges: Vec<(&PortConfig, u32)> = Vec::new();
-    for port in ingress {
+    for port in ports {
         match ranges.last_mut() {
             Some((first, length)) if continues_range(first, *length, port) => *length += 1,
             _ => ranges.push((port, 1)),
@@ -186,6 +188,20 @@ mod tests {
         let digest = format!("sha256:{}", "a".repeat(64));
         assert_eq!(without_digest(&format!("nginx:1@{digest}")), "nginx:1");
         assert_eq!(without_digest("web"), "web:latest");
+    }
+
+    #[test]
+    fn merges_only_long_lists_of_host_ports() {
+        let describe = |range: &str| {
+            let mut bound = swarm_api::port::parse_short(range).unwrap();
+            for port in &mut bound {
+                port.set_mode(PublishMode::Host);
+            }
+            let status = swarm_api::TaskStatus { host_ports: bound, ..Default::default() };
+            host_ports(&Task { status: Some(status), ..Task::default() })
+        };
+        assert_eq!(describe("80-81:80-81"), "*:80->80/tcp,*:81->81/tcp");
+        assert_eq!(describe("100-200:100-200/udp"), "*:100-200->100-200/udp");
     }
 
     #[test]
