@@ -32,11 +32,17 @@ const MIN_RETRY_DELAY: Duration = Duration::from_millis(10);
 const RETRY_DELAY: Duration = Duration::from_millis(150);
 /// Default timeout for one attempt. A manager without quorum can block a read.
 pub(crate) const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(8);
-/// Minimum timeout for one attempt of [`BULK_METHODS`]. Another attempt would only repeat the work.
-const BULK_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(60);
-/// Methods whose duration grows with the size of a stack.
-const BULK_METHODS: [&str; 5] =
-    ["apply_stack", "batch_update_services", "remove_stack", "rollback_stack", "simulate_change"];
+/// Minimum timeout for one attempt of [`SLOW_METHODS`]. Another attempt would only repeat the work.
+const SLOW_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(60);
+/// Methods whose duration grows with the size of a stack, or that wait for an outside server.
+const SLOW_METHODS: [&str; 6] = [
+    "apply_stack",
+    "batch_update_services",
+    "remove_stack",
+    "rollback_stack",
+    "simulate_change",
+    "test_notification_target",
+];
 /// Time after which a daemon that does not describe itself is considered hung. Its Unix socket
 /// still accepts connections then, so nothing else would end the call.
 const INFO_TIMEOUT: Duration = Duration::from_secs(30);
@@ -129,8 +135,8 @@ impl Client {
         let interceptor = RequestIdInterceptor::new(self);
         let mut retries = Retries::new(self, method);
         let mut attempt_timeout = self.attempt_timeout;
-        if BULK_METHODS.contains(&method) {
-            attempt_timeout = attempt_timeout.max(BULK_ATTEMPT_TIMEOUT);
+        if SLOW_METHODS.contains(&method) {
+            attempt_timeout = attempt_timeout.max(SLOW_ATTEMPT_TIMEOUT);
         }
 
         loop {

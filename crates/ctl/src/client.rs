@@ -137,7 +137,7 @@ impl Client {
         Client { daemon: self.daemon.clone().with_accepted(names), ..self.clone() }
     }
 
-    /// Returns a client for requests that check all nodes before an upgrade.
+    /// Returns a client for requests that check all nodes before an upgrade or a reboot.
     pub fn with_upgrade_timeout(&self) -> Self {
         Client { daemon: self.daemon.clone().with_attempt_timeout(UPGRADE_TIMEOUT), ..self.clone() }
     }

@@ -69,10 +69,11 @@ impl RebootFlags {
             if_required: self.if_required,
             ignored_services: self.ignore_service,
         };
+        let patient = &client.with_upgrade_timeout();
         let status = if self.dry_run {
-            call!(client, check_reboot, request)?
+            call!(patient, check_reboot, request)?
         } else {
-            call!(client, start_reboot, request)?
+            call!(patient, start_reboot, request)?
         };
         if status.node_names.is_empty() {
             return Ok(output::line("No node needs a reboot.")?);
