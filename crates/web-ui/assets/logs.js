@@ -106,11 +106,7 @@ class LogViewer {
       if (lines.length) this.add(lines);
       this.showStatus();
     });
-    source.addEventListener("expired", (event) => {
-      const time = BigInt(JSON.parse(event.data));
-      if (time > this.expiredBefore) this.expiredBefore = time;
-      this.showStatus();
-    });
+    source.addEventListener("expired", (event) => this.addExpiry(event));
     source.addEventListener("end", () => {
       this.isComplete = true;
       source.close();
@@ -131,6 +127,12 @@ class LogViewer {
     for (const line of this.lines.splice(0, this.lines.length - MAX_LINES)) line.row.remove();
     this.query.after = this.lines.at(-1).timestamp;
     this.scrollToEnd();
+  }
+
+  addExpiry(event) {
+    const time = BigInt(JSON.parse(event.data));
+    if (time > this.expiredBefore) this.expiredBefore = time;
+    this.showStatus();
   }
 
   scrollToEnd() {
@@ -167,6 +169,7 @@ class LogViewer {
       lines = lines.concat(batch.lines ?? []);
       if (lines.length > MAX_DOWNLOAD_LINES) finish(`more than ${MAX_DOWNLOAD_LINES} lines match, so select a shorter time range`);
     });
+    source.addEventListener("expired", (event) => this.addExpiry(event));
     source.addEventListener("end", () => {
       saveLines(lines.sort(byTime), find("h1").lastChild.textContent.trim());
       finish();

@@ -38,6 +38,8 @@ const RETAINED_DIR: &str = "removed";
 /// Limits for the logs of removed containers. Beyond them, the oldest are dropped.
 const MAX_RETAINED_BYTES: u64 = 512 << 20;
 const MAX_RETAINED_LOGS: usize = 1000;
+/// The limit in percent of the disk, which is lower on a small one.
+const MAX_RETAINED_PERCENT: u64 = 5;
 /// Name of the cluster's export in metrics.
 const EXPORT_NAME: &str = "otlp";
 /// Time to collect lines for a request to the cluster's collector.
@@ -258,12 +260,15 @@ impl LogForwarder {
     /// the limits.
     fn limit_retained(&self, source: Arc<Source>) {
         let size = source.size();
+        let disk = swarm_disk::DiskSpace::measure(&self.config.dir);
+        let share = disk.map_or(u64::MAX, |disk| disk.total_bytes / 100 * MAX_RETAINED_PERCENT);
+
         let mut sources = self.shared.sources.lock();
         if sources.by_id.contains_key(&source.id) {
             sources.retained.push_back((source, size));
         }
 
-        while sources.exceeds_retention_limits()
+        while sources.exceeds_retention_limits(share.min(MAX_RETAINED_BYTES))
             && let Some((oldest, _)) = sources.retained.pop_front()
         {
             oldest.set_phase(LogPhase::Expired);
@@ -272,13 +277,13 @@ impl LogForwarder {
 }
 
 impl Sources {
-    fn exceeds_retention_limits(&self) -> bool {
+    fn exceeds_retention_limits(&self, max_bytes: u64) -> bool {
         // The newest log is kept whatever its size, because its receiver may be available.
         if self.retained.len() <= 1 {
             return false;
         }
         self.retained.len() > MAX_RETAINED_LOGS
-            || self.retained.iter().map(|(_, size)| size).sum::<u64>() > MAX_RETAINED_BYTES
+            || self.retained.iter().map(|(_, size)| size).sum::<u64>() > max_bytes
     }
 }
 

@@ -94,16 +94,14 @@ impl Archive {
             return Ok(());
         };
 
-        // Readers switch to the directory as soon as it exists, so it must be complete by then.
-        let staged = dir.with_extension("new");
-        remove_tree(&staged)?;
-        DirBuilder::new().recursive(true).mode(0o700).create(&staged)?;
-        link_files(source, &staged)?;
-        log.size = dir_size(&staged)?;
-        write_atomic_nosync(&staged.join(TASK_FILE), 0o600, &serde_json::to_vec(&log)?)?;
-        fs::rename(&staged, &dir)?;
+        let service = services.entry(log.service_id.clone()).or_default();
+        // The original is about to be deleted, so readers must learn that its lines are gone.
+        if let Err(error) = store(&mut log, source, &dir) {
+            service.expired_before = service.expired_before.max(log.ended_at);
+            return Err(error);
+        }
 
-        let logs = &mut services.entry(log.service_id.clone()).or_default().logs;
+        let logs = &mut service.logs;
         logs.insert(logs.partition_point(|other| other.ended_at <= log.ended_at), log);
         Ok(())
     }
@@ -197,6 +195,26 @@ impl Archive {
         let record = fs::read(dir.join(EXPIRED_FILE)).unwrap_or_default();
         ServiceLogs { logs: logs.into(), expired_before: serde_json::from_slice(&record).ok() }
     }
+}
+
+/// Creates `dir` with the files of `source`, and sets the size of `log`.
+fn store(log: &mut TaskLog, source: &Path, dir: &Path) -> io::Result<()> {
+    // Readers switch to the directory as soon as it exists, so it must be complete by then.
+    let staged = dir.with_extension("new");
+    remove_tree(&staged)?;
+    DirBuilder::new().recursive(true).mode(0o700).create(&staged)?;
+
+    let mut fill = || -> io::Result<()> {
+        link_files(source, &staged)?;
+        log.size = dir_size(&staged)?;
+        write_atomic_nosync(&staged.join(TASK_FILE), 0o600, &serde_json::to_vec(&*log)?)?;
+        fs::rename(&staged, dir)
+    };
+    let result = fill();
+    if result.is_err() {
+        remove_tree(&staged)?;
+    }
+    result
 }
 
 fn link_files(source: &Path, target: &Path) -> io::Result<()> {
