@@ -79,7 +79,10 @@ fn describe(kind: &disk_survey::Kind, node: &str) -> (String, String) {
     match kind {
         Kind::Images => (
             "the image store".into(),
-            format!("run 'swarmctl system prune --all --node {node}' to remove unused images"),
+            format!(
+                "run 'swarmctl system prune --all --node {node}' to remove unused images; those \
+                 of services and their revisions remain, and may need a larger disk"
+            ),
         ),
         Kind::BuildCache => {
             ("the build cache".into(), format!("run 'swarmctl system prune --node {node}'"))

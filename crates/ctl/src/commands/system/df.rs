@@ -118,9 +118,10 @@ fn rows(usage: &DiskUsage) -> Vec<Record> {
         |volume| known_or_zero(volume.usage_data.unwrap_or_default().size),
         |volume| volume.usage_data.unwrap_or_default().ref_count > 0,
     );
+    // A layer that an image shares belongs to the images, and pruning the cache does not free it.
     let cache = UsageSummary::new(
         usage.build_cache.as_deref(),
-        |record| record.size,
+        |record| if record.shared { 0 } else { record.size },
         |record| record.in_use,
     );
 
@@ -148,7 +149,7 @@ mod tests {
             ],
             "Containers": [{"State": "running", "SizeRw": 5}, {"State": "exited", "SizeRw": 15}],
             "Volumes": [{"UsageData": {"Size": -1, "RefCount": 1}}],
-            "BuildCache": [],
+            "BuildCache": [{"Size": 70, "Shared": true}, {"Size": 30}],
         });
         let rows = rows(&serde_json::from_value(usage).unwrap());
         let format_row = |index: usize| {
@@ -158,6 +159,6 @@ mod tests {
         assert_eq!(format_row(0), "2 1 1kB 500B (50%)");
         assert_eq!(format_row(1), "2 1 20B 15B (75%)");
         assert_eq!(format_row(2), "1 1 0B 0B");
-        assert_eq!(format_row(3), "0 0 0B 0B");
+        assert_eq!(format_row(3), "2 0 30B 30B (100%)");
     }
 }
