@@ -168,7 +168,7 @@ def test_guest_with_password(new_page):
     assert page.goto(f"{UI}/services").status == 401
 
     page.goto(TEAM_PAGE)
-    expect(alert(page)).to_contain_text("may not open team.test")
+    expect(alert(page)).to_contain_text("team.test does not admit guest")
     page.goto(GUEST_PAGE, wait_until="commit")
     assert received_name(page) == "guest"
 

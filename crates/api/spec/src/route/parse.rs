@@ -73,13 +73,20 @@ fn clear_named_lists(kept: &mut HttpMiddleware, named: &HttpMiddleware) {
     }
 
     clear_if_named(&mut kept.allow, &named.allow);
-    clear_if_named(&mut kept.sign_in, &named.sign_in);
     clear_if_named(&mut kept.redirects, &named.redirects);
     clear_if_named(&mut kept.strip_prefixes, &named.strip_prefixes);
     clear_if_named(&mut kept.request_headers, &named.request_headers);
     clear_if_named(&mut kept.response_headers, &named.response_headers);
     if let (Some(kept), Some(named)) = (&mut kept.forward_auth, &named.forward_auth) {
         clear_if_named(&mut kept.response_headers, &named.response_headers);
+    }
+    if let (Some(kept), Some(named)) = (&mut kept.sign_in, &named.sign_in) {
+        clear_if_named(&mut kept.groups, &named.groups);
+        clear_if_named(&mut kept.users, &named.users);
+        // On its own, `sign-in=true` selects the cluster's users instead of the lists.
+        if named.groups.is_empty() && named.users.is_empty() {
+            kept.clone_from(named);
+        }
     }
     // A secret and a list of users are two forms of one option.
     if let (Some(kept), Some(_)) = (&mut kept.basic_auth, &named.basic_auth) {

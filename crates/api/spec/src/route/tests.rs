@@ -243,6 +243,8 @@ fn change_of_a_route_keeps_sign_in_unless_it_names_it() {
     for (change, expected) in [
         ("a.test,compress=true", "a.test,compress=true,sign-in-group=staff"),
         ("a.test,sign-in-group=ops", "a.test,sign-in-group=ops"),
+        ("a.test,sign-in-user=ann", "a.test,sign-in-group=staff,sign-in-user=ann"),
+        ("a.test,sign-in=true", "a.test,sign-in=true"),
         ("a.test,sign-in=false", "a.test"),
     ] {
         assert_eq!(amend(&old, change), parse(expected), "{change}");

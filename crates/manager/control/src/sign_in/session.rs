@@ -49,7 +49,9 @@ pub(super) async fn start(
         Ok(identity) => {
             audit.set(format!("user {}", identity.name));
             let attempt = Attempt { provider_id, provider, identity, csr_der: &request.csr_der };
-            attempt.admit(context, &view, &report.notes).await
+            let admitted = attempt.admit(context, &view, &report.notes).await;
+            // A visitor has no client whose name the caller could use.
+            admitted.inspect(|_| audit.set_user(attempt.identity.name.clone()))
         }
         Err(error) => Err(error),
     };

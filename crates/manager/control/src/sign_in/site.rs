@@ -44,7 +44,7 @@ pub enum TicketError {
     UnknownSite,
     #[error("sign in to continue")]
     NotSignedIn,
-    #[error("{name} may not open {site}: ask its owner, or sign in as someone else")]
+    #[error("the site {site} does not admit {name}: ask its owner, or sign in as someone else")]
     NotAdmitted { name: String, site: String },
     #[error("the routes of this site name too many of your groups: ask its owner to name fewer")]
     TooManyGroups,

@@ -46,7 +46,11 @@ async fn member_of_a_group_opens_its_site_without_a_role_until_the_revocation() 
     respond(&service, with_code()).await.unwrap_err();
 
     add_routes(&service).await;
-    let response = respond(&service, with_code()).await.unwrap();
+    let audit = ObjectName::default();
+    let mut request = Request::new(with_code());
+    request.extensions_mut().insert(audit.clone());
+    let response = service.sign_in(request).await.unwrap().into_inner();
+    assert_eq!(audit.user(), Some("corp:42"));
     assert!(response.client.is_none());
     assert_eq!(clients(&service).len(), 1, "only the provider should be stored");
 
