@@ -147,5 +147,6 @@ async fn removal_of_a_client_suspends_the_stack_that_it_follows() {
     context.store.transact(context.clock.now(), |tx| tx.create(stack.clone())).await.unwrap();
 
     api_client::remove(&context, RemoveApiClientRequest { client: "ci".into() }).await.unwrap();
-    assert_eq!(stored::<Stack>(&context, "shop").follow.unwrap().state(), SyncState::Suspended);
+    let follow = context.store.view().by_name::<Stack>("shop").unwrap().follow.clone().unwrap();
+    assert_eq!(follow.state(), SyncState::Suspended);
 }
