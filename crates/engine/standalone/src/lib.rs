@@ -39,6 +39,7 @@ pub mod order;
 pub mod problems;
 mod remove;
 pub mod restart;
+mod second_writer;
 mod shared_network;
 mod shutdown;
 mod start;

@@ -46,12 +46,15 @@ impl Containers {
 
     /// Like [`Containers::start`], but the caller must hold the container's lock.
     pub(crate) async fn start_locked(&self, id: &str) -> Result<()> {
-        let result = self
-            .start_container(id, |settings| {
+        let start = async {
+            self.check_no_second_writer(&self.get_standalone(id)?).await?;
+            self.start_container(id, |settings| {
                 settings.restart_count = 0;
                 settings.was_stopped = false;
             })
-            .await;
+            .await
+        };
+        let result = start.await;
 
         if result.is_ok() {
             self.entry(id).state.lock().restart_delay = None;
