@@ -6,7 +6,8 @@ use std::collections::BTreeSet;
 
 use swarm_api::mount::{Type, is_local_driver};
 use swarm_api::object::Stored;
-use swarm_api::{Mount, Node, Service, StackManifest, Volume, docker_socket};
+use swarm_api::stack::namespace;
+use swarm_api::{Mount, Node, Service, StackManifest, Task, Volume, docker_socket};
 use swarm_raft_store::View;
 use swarm_spec::volume::claim::find_mount;
 
@@ -21,12 +22,21 @@ pub struct StackData<'a> {
     pub other_volumes: BTreeSet<&'a str>,
     /// Sources of writable bind mounts.
     pub host_paths: BTreeSet<&'a str>,
+    /// Whether a task mounts an anonymous volume. Its node reports the first write only seconds later.
+    may_get_volume: bool,
 }
 
 impl<'a> StackData<'a> {
     pub fn find(view: &'a View, stack: &str) -> Self {
         let own = view.all::<Volume>().filter(|volume| stack_name(*volume) == stack);
         let mut data = Self { own_volumes: own.collect(), ..Self::default() };
+
+        data.may_get_volume = view.all::<Task>().any(|task| {
+            task.data().is_some_and(|data| !data.anonymous_volumes.is_empty())
+                && task.job_iteration == 0
+                && !task.is_terminal()
+                && namespace(task.service_annotations.as_ref()) == stack
+        });
 
         // A new volume exists before its node has reported it.
         for service in members::<Service>(view, stack) {
@@ -40,7 +50,10 @@ impl<'a> StackData<'a> {
     }
 
     pub fn is_empty(&self) -> bool {
-        self.own_volumes.is_empty() && self.other_volumes.is_empty() && self.host_paths.is_empty()
+        self.own_volumes.is_empty()
+            && self.other_volumes.is_empty()
+            && self.host_paths.is_empty()
+            && !self.may_get_volume
     }
 
     /// Adds the managed volumes without the stack's label that `service` has written to. A template

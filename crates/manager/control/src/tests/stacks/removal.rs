@@ -212,6 +212,23 @@ async fn removal_by_a_docker_client_keeps_the_secrets_under_other_names() {
 }
 
 #[tokio::test]
+async fn values_stay_while_a_task_may_have_written_to_an_anonymous_volume() {
+    let context = test_context().await;
+    deploy(&context, shop("a", "b")).await.unwrap();
+    let data =
+        TaskData { anonymous_volumes: vec![ObservedVolume::default()], ..TaskData::default() };
+    let observations = TaskObservations { data: Some(data.into()), ..TaskObservations::default() };
+    let status = Some(TaskStatus { observations: Some(observations), ..TaskStatus::default() });
+    let service_annotations = labeled("shop_web", "shop");
+    let task = Task { id: "t".into(), service_annotations, status, ..Task::default() };
+    context.store.transact(UnixTime::EPOCH, |tx| tx.create(task.clone())).await.unwrap();
+
+    remove(&context).await.unwrap();
+
+    assert!(context.store.view().by_name::<Secret>("shop_key").is_some());
+}
+
+#[tokio::test]
 async fn values_go_with_the_next_removal_once_the_data_is_gone() {
     let context = shop_with_data().await;
     remove(&context).await.unwrap();
