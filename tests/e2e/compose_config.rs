@@ -108,5 +108,7 @@ fn meaning(text: &str) -> Result<Stack, String> {
     stack.secrets.retain(|secret| used.contains(&secret.name));
     stack.configs.retain(|config| used.contains(&config.name));
     stack.positions.clear();
+    // Compose prints the variables of env files instead of their names.
+    stack.inputs = swarm_api::StackInputs::default();
     Ok(Stack { warnings: Vec::new(), warning_causes: Vec::new(), sources: Vec::new(), ..stack })
 }

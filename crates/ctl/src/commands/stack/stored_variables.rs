@@ -64,6 +64,8 @@ impl StoredVariables {
 
         let mut set = inputs.variables.clone();
         set.retain(|name, value| self.values.get(name).is_some_and(|stored| stored != value));
+        // The manager rejects an empty value, unless the request stores it.
+        set.retain(|_, value| !value.is_empty());
         if set.is_empty() || self.is_followed {
             return;
         }

@@ -60,7 +60,7 @@ async fn apply_in_phase(
         if let Some(attempt) = sync {
             follow::check_attempt(context, writer.tx.view(), writer.stack, attempt)?;
         }
-        let admitted = stack.inputs.as_ref().map(|new| inputs::admit(writer, new, &changes.remove));
+        let admitted = stack.inputs.as_ref().map(|new| inputs::admit(writer, new, &changes));
         let inputs = admitted.transpose()?;
 
         let origin = deploy(writer, &stack, request.prune, phase)?;
@@ -314,6 +314,13 @@ fn restore(
         .iter()
         .map(|service| with_route_secrets(service.clone(), &names))
         .collect();
+    if let Some(stored) = view.by_name::<Stack>(stack)
+        && let Some(restored) = &manifest.inputs
+        && number != stored.latest_revision()
+    {
+        inputs::keep_scale(&view, stored, restored, &mut services);
+    }
+
     let mut secrets = manifest.secrets.clone();
 
     if request.restore_secrets {
@@ -323,6 +330,7 @@ fn restore(
         writer.replaced.extend(manifest.replaced.iter().filter(|entry| !entry.is_secret).cloned());
         writer.warnings.extend(keep_new_secrets(&view, stack, &mut services, &mut secrets)?);
     }
+    writer.warnings.extend(replaced::earlier_data_warning(&view, stack, &secrets));
     rotate::restore(writer, &secrets)?;
     rotate::restore(writer, &manifest.configs)?;
 

@@ -4,7 +4,7 @@
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::service_spec::Mode;
-use swarm_api::{ReplicatedMode, Service, Stack, StackInputs};
+use swarm_api::{ReplicatedMode, Service, Stack, StackInputs, VariableChanges};
 use swarm_raft_store::View;
 
 use super::writer::StackWriter;
@@ -34,19 +34,18 @@ pub fn excludes_operators(view: &View, stack: &Stack) -> bool {
         .is_some_and(|policy| policy.had_operators && (signs_builds || policy.has_host_access()))
 }
 
-/// Returns `inputs` as the new revision records them. Fails if they lack a variable or file that the
-/// latest revision had, unless a user has unset the variable, or does so with `removed`.
+/// Returns `inputs` as the new revision records them. Fails if they lack a value or a file that the
+/// stack had, unless a user has removed the value, or does so with `changes`.
 pub fn admit(
     writer: &StackWriter<'_>,
     inputs: &StackInputs,
-    removed: &[String],
+    changes: &VariableChanges,
 ) -> Result<StackInputs, ApiError> {
     let view = writer.tx.view();
     let stack = view.by_name::<Stack>(writer.stack);
-    if let Some(stack) = stack
-        && let Some(previous) = latest(view, stack)
-    {
-        check_losses(stack, previous, inputs, removed)?;
+    if let Some(stack) = stack {
+        let no_record = StackInputs::default();
+        check_losses(stack, latest(view, stack).unwrap_or(&no_record), inputs, changes)?;
     }
 
     let client = writer.context.client.as_ref();
@@ -64,24 +63,26 @@ fn check_losses(
     stack: &Stack,
     previous: &StackInputs,
     next: &StackInputs,
-    removed: &[String],
+    changes: &VariableChanges,
 ) -> Result<(), ApiError> {
     let name = stack.name();
     let number = stack.latest_revision();
 
     let mut lost = previous.lost_variables(next);
+    lost.extend(emptied_variables(stack, previous, next));
     lost.retain(|variable| {
-        !removed.iter().chain(stack.unset_variables()).any(|key| key == variable)
+        let mut removed = changes.remove.iter().chain(stack.unset_variables());
+        !changes.set.contains_key(*variable) && !removed.any(|key| key == variable)
     });
-    if let Some(first) = lost.first() {
-        let (subject, verb) = match lost.len() {
-            1 => (format!("variable {first} had a value"), "is"),
+    if !lost.is_empty() {
+        let (subject, verb) = match lost.as_slice() {
+            [variable] => (format!("variable {variable} had a value"), "is"),
             _ => (format!("variables {} had values", lost.join(", ")), "are"),
         };
         return Err(ApiError::Conflict(format!(
-            "{subject} in revision {number} of stack {name}, but {verb} not set now: set a value in \
-             .env or with 'swarmctl stack variables --env {first}=VALUE {name}', or go without one \
-             after 'swarmctl stack variables --env-rm {} {name}'",
+            "{subject} in stack {name}, but {verb} empty or not set now: set a value in the shell, in \
+             .env or with 'swarmctl stack variables --env', or go without one after 'swarmctl stack \
+             variables --env-rm {} {name}'",
             lost.join(" --env-rm ")
         )));
     }
@@ -95,6 +96,25 @@ fn check_losses(
     Ok(())
 }
 
+/// Returns the variables that had a value, and are empty in `next`. A CI system passes a missing secret
+/// that way, and so does a copy of `.env.example`. A stored or committed empty value is deliberate.
+fn emptied_variables<'a>(
+    stack: &Stack,
+    previous: &StackInputs,
+    next: &'a StackInputs,
+) -> Vec<&'a str> {
+    let stored = stack.variable_values();
+    let mut emptied = Vec::new();
+    for (name, value) in &next.variables {
+        let old = stored.get(name).or_else(|| previous.variables.get(name));
+        let had_value = old.is_some_and(|old| !old.is_empty());
+        if value.is_empty() && had_value && !next.committed_variables.contains(name) {
+            emptied.push(name.as_str());
+        }
+    }
+    emptied
+}
+
 /// Keeps `service` from being scaled down if the files state no number of replicas for it.
 pub fn keep_replicas(view: &View, inputs: &StackInputs, service: &mut Service) {
     let current = view.by_name::<Service>(service.name()).and_then(Service::replicas);
@@ -104,5 +124,16 @@ pub fn keep_replicas(view: &View, inputs: &StackInputs, service: &mut Service) {
         && let Some(spec) = &mut service.spec
     {
         spec.mode = Some(Mode::Replicated(ReplicatedMode { replicas: count }));
+    }
+}
+
+/// Like [`keep_replicas`], for the `services` of an earlier revision that has the inputs `restored`. A
+/// number that the latest revision states is part of what a rollback undoes.
+pub fn keep_scale(view: &View, stack: &Stack, restored: &StackInputs, services: &mut [Service]) {
+    let Some(current) = latest(view, stack) else { return };
+    for service in services {
+        if current.default_replicas.iter().any(|name| name == service.name()) {
+            keep_replicas(view, restored, service);
+        }
     }
 }

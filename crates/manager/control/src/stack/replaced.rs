@@ -14,9 +14,9 @@ use swarm_api::{ContainerSpec, HttpRoute, Kind, ReplacedData, Secret, ServiceSpe
 use swarm_raft_store::View;
 
 use super::file::StackFile;
-use super::revision;
 use super::update_data::base_name;
 use super::versions::DeclaredNames;
+use super::{query, revision};
 use crate::in_use;
 use crate::operator::ownership::{members, stack_name};
 
@@ -59,6 +59,28 @@ pub fn record(entries: &mut Vec<ReplacedData>, old: &[ReplacedData], new: &Repla
 /// object outside of a stack, and for an update by version 0.1.
 pub fn is_renamed<T: StackFile>(file: &T) -> bool {
     !DeclaredNames::new(std::iter::empty()).is_version(base_name(file), file.name())
+}
+
+/// Names the secrets of `stack` whose data changes if a rollback restores the versions `restored`.
+pub fn earlier_data_warning(view: &View, stack: &str, restored: &[Secret]) -> Option<String> {
+    let current = query::current_manifest(view, stack).secrets;
+    let stored = |secret: &Secret| view.get::<Secret>(secret.id());
+
+    let mut names = BTreeSet::new();
+    for old in restored.iter().filter_map(stored) {
+        let mut versions = current.iter().filter_map(stored);
+        if versions.any(|new| base_name(new) == base_name(old) && !new.has_same_content(old)) {
+            names.insert(base_name(old));
+        }
+    }
+
+    let names = Vec::from_iter(names).join(", ");
+    (!names.is_empty()).then(|| {
+        format!(
+            "these secrets return to their earlier data: {names}: if that data has leaked, replace it \
+             with 'swarmctl secret update', which no rollback undoes"
+        )
+    })
 }
 
 /// Finds the secrets that a rollback uses instead of replaced ones.

@@ -40,7 +40,7 @@ async fn variable_that_had_a_value_must_be_set_or_unset() {
     assert_eq!(get(&context).await.recorded_variables, ["PASSWORD"]);
 
     let error = deploy(&context, shop_with_password(None)).await.unwrap_err();
-    assert!(error.starts_with("variable PASSWORD had a value in revision 2"), "{error}");
+    assert!(error.starts_with("variable PASSWORD had a value in stack shop"), "{error}");
     assert!(error.contains("--env-rm PASSWORD shop") && !error.contains("hunter2"), "{error}");
 
     change(&context, VariableChanges { remove: vec!["PASSWORD".into()], ..Default::default() })
@@ -50,6 +50,34 @@ async fn variable_that_had_a_value_must_be_set_or_unset() {
     // The removal has covered only one deployment.
     deploy(&context, shop_with_password(Some("hunter2"))).await.unwrap();
     deploy(&context, shop_with_password(None)).await.unwrap_err();
+}
+
+#[tokio::test]
+async fn empty_value_must_be_stored_on_purpose() {
+    let context = test_context().await;
+    deploy(&context, shop_with_password(Some("hunter2"))).await.unwrap();
+
+    let error = deploy(&context, shop_with_password(Some(""))).await.unwrap_err();
+    assert!(error.contains("is empty or not set now"), "{error}");
+
+    change(&context, password("")).await;
+    deploy(&context, shop_with_password(Some(""))).await.unwrap();
+}
+
+#[tokio::test]
+async fn rollback_keeps_a_manual_scale_and_names_a_restored_secret() {
+    let context = test_context().await;
+    for secret in ["one", "two"] {
+        let inputs =
+            StackInputs { default_replicas: vec!["shop_web".into()], ..Default::default() };
+        deploy(&context, StackSpec { inputs: Some(inputs), ..shop(secret, "a") }).await.unwrap();
+    }
+    edit_web(&context, |spec| assert!(spec.set_replicas(3))).await;
+
+    let result = roll_back(&context, 1).await.unwrap();
+
+    assert_eq!(stored::<Service>(&context, "shop_web").replicas(), Some(3));
+    assert!(result.warnings.concat().contains("their earlier data: shop_key"), "{result:?}");
 }
 
 #[tokio::test]
