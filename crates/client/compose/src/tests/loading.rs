@@ -135,3 +135,26 @@ fn warning_that_has_only_moved_has_the_same_cause() {
     assert_eq!(moved.warning_causes, known.warning_causes);
     assert_ne!(other.warning_causes, known.warning_causes);
 }
+
+#[test]
+fn readme_example_shows_no_password_to_a_viewer() {
+    use swarm_spec::redact::{self, Visibility};
+
+    let readme = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../README.md");
+    let readme = fs::read_to_string(readme).unwrap();
+    let (_, rest) = readme.split_once("# blog.yaml\n").unwrap();
+    let (example, _) = rest.split_once("```").unwrap();
+    let passwords = "DB_PASSWORD=hunter2\nDB_ROOT_PASSWORD=hunter2root\n";
+
+    let stack = crate::load(&memory_options(&[("compose.yaml", example), (".env", passwords)]));
+
+    let services = stack.unwrap().services;
+    assert_eq!(services.len(), 2);
+    for service in services {
+        let has_password = |visibility| {
+            format!("{:?}", redact::spec(&service.spec, visibility)).contains("hunter2")
+        };
+        assert!(has_password(Visibility::Values), "{}", service.key);
+        assert!(!has_password(Visibility::Names), "{}", service.key);
+    }
+}

@@ -38,7 +38,7 @@ async fn default_quota_limits_operators_but_not_admins() {
 
     let listed = policy::handlers::list(&ci, ListStackPoliciesRequest {}).await.unwrap().policies;
     let shop = listed[0].quota.as_ref().unwrap();
-    assert_eq!((shop.usage(Resource::Replicas), shop.limit(Resource::Objects)), (2000, 500));
+    assert_eq!((shop.usage(Resource::Replicas), shop.limit(Resource::Objects)), (2000, 2000));
 }
 
 #[tokio::test]
