@@ -1,6 +1,7 @@
 //! Finds what uses most of the disk, while it is short of space. That reads every directory, so it
 //! runs in the background and `doctor` reports the last result.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 use std::time::Duration;
@@ -35,7 +36,10 @@ pub(crate) enum Kind {
     Log(String),
     /// The files that the container with this name has written outside volumes.
     Container(String),
-    Volume(String),
+    LocalVolume(String),
+    ManagedVolume(String),
+    /// Snapshots, standby copies, and the retained data of removed or moved volumes.
+    VolumeCopies,
     /// The rest of the state directory, such as the cluster's state and history.
     State,
     /// Everything outside the state directory.
@@ -73,12 +77,20 @@ async fn survey(engine: &Engine) -> io::Result<Vec<Consumer>> {
     let steps = engine.images().step_usage().await.map_err(io::Error::other)?;
     let step_bytes = steps.iter().filter(|step| !step.is_shared).map(|step| step.size).sum();
 
+    let copies = engine.volumes().copies().await.map_err(io::Error::other)?;
+    let managed: BTreeSet<String> = copies.active.into_keys().collect();
+
     let engine = engine.clone();
-    spawn_blocking(move || measure(&engine, step_bytes)).await?
+    spawn_blocking(move || measure(&engine, step_bytes, &managed)).await?
 }
 
-/// `step_bytes` is the part of the image store that only the build cache holds.
-fn measure(engine: &Engine, step_bytes: u64) -> io::Result<Vec<Consumer>> {
+/// `step_bytes` is the part of the image store that only the build cache holds. `managed` has the
+/// names of the managed volumes.
+fn measure(
+    engine: &Engine,
+    step_bytes: u64,
+    managed: &BTreeSet<String>,
+) -> io::Result<Vec<Consumer>> {
     let root = engine.root();
     let space = DiskSpace::measure(root)?;
     // The disk under pressure is the separate one of the cluster's state.
@@ -98,10 +110,21 @@ fn measure(engine: &Engine, step_bytes: u64) -> io::Result<Vec<Consumer>> {
         sizes.push((Kind::Log(container.name.clone()), log));
         sizes.push((Kind::Container(container.name.clone()), files));
     }
+
+    let mut copies = 0;
     for volume in std::fs::read_dir(root.join("volumes"))?.flatten() {
         let name = volume.file_name().to_string_lossy().into_owned();
-        sizes.push((Kind::Volume(name), size(&volume.path())));
+        let bytes = size(&volume.path());
+        // No volume's name starts with a dot.
+        if name.starts_with('.') {
+            copies += bytes;
+        } else if managed.contains(&name) {
+            sizes.push((Kind::ManagedVolume(name), bytes));
+        } else {
+            sizes.push((Kind::LocalVolume(name), bytes));
+        }
     }
+    sizes.push((Kind::VolumeCopies, copies));
 
     let all = size(root);
     sizes.push((Kind::State, all.saturating_sub(sizes.iter().map(|(_, bytes)| bytes).sum())));

@@ -104,7 +104,21 @@ fn describe(kind: &disk_survey::Kind, node: &str) -> (String, String) {
                  'swarmctl system prune --node {node}', which deletes all its files"
             ),
         ),
-        Kind::Volume(name) => (
+        Kind::ManagedVolume(name) => (
+            format!("volume {name}"),
+            format!(
+                "delete data in it, enlarge the disk, or run 'swarmctl volume move {name} NODE'; \
+                 'swarmctl volume rm --purge {name}' deletes it permanently"
+            ),
+        ),
+        Kind::VolumeCopies => (
+            "the retained copies and snapshots of volumes".into(),
+            "list them with 'swarmctl volume copy ls', and delete one permanently with 'swarmctl volume \
+             copy rm', 'swarmctl stack snapshot rm' or, for a removed volume, 'swarmctl volume rm \
+             --purge'"
+                .into(),
+        ),
+        Kind::LocalVolume(name) => (
             format!("volume {name}"),
             format!(
                 "delete data in it, enlarge the disk, or run \
@@ -146,5 +160,9 @@ mod tests {
         let problem = &report.problems[0];
         assert!(problem.cause.contains("is the build cache, with 650"), "{}", problem.cause);
         assert_eq!(problem.remedy, "run 'swarmctl system prune --node w1'");
+
+        // Without --purge, the data of a managed volume stays on the disk for a day.
+        let (_, remedy) = describe(&disk_survey::Kind::ManagedVolume("big".into()), "w1");
+        assert!(remedy.contains("'swarmctl volume rm --purge big'"), "{remedy}");
     }
 }
