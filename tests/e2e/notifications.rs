@@ -63,6 +63,7 @@ fn dead_node_with_ten_services_is_one_email_and_one_request() {
         if outcome.code == Some(0) { Ok(()) } else { Err(outcome.stderr) }
     });
     let error = shell("notification test untrusted").failure();
+    assert!(error.contains("--ca-file"), "{error}");
     assert!(!error.contains("s3cret") && mail().matches("Subject:").count() == 1, "{error}");
     shell("notification rm tls untrusted").ok();
     shell("notification create --payload teams chat http://127.0.0.1:9000/hook").ok();

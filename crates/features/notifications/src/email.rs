@@ -1,5 +1,7 @@
 //! Sends notifications as plain-text emails, always over verified TLS.
 
+use std::error::Error as _;
+use std::io;
 use std::time::Duration;
 
 use lettre::message::Mailbox;
@@ -90,7 +92,20 @@ pub(crate) async fn send(
     };
     result.map(drop).map_err(|error| match error.status().map(u16::from) {
         Some(reply) if PERMANENT_REPLIES.contains(&reply) => SendError::Rejected(error.to_string()),
+        _ if is_handshake_failure(&error) => SendError::Unavailable(format!(
+            "{error}; add the CA that issued the server's certificate with --ca-file. A self-signed \
+             certificate must not be marked as a CA"
+        )),
         _ => SendError::unavailable(error),
+    })
+}
+
+/// lettre reports the errors of rustls as failed connections, with an I/O error of this kind.
+fn is_handshake_failure(error: &smtp::Error) -> bool {
+    let mut causes = std::iter::successors(error.source(), |cause| (*cause).source());
+    causes.any(|cause| {
+        let io_error = cause.downcast_ref::<io::Error>();
+        io_error.is_some_and(|error| error.kind() == io::ErrorKind::InvalidData)
     })
 }
 

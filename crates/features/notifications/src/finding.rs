@@ -5,8 +5,9 @@
 
 use aws_lc_rs::digest::{SHA256, digest};
 use swarm_api::id::Id;
+use swarm_api::object::Stored;
 use swarm_api::sanitize::truncate_middle;
-use swarm_api::{EventType, Incident, Node, Notification, REDACTED, Task, TaskState};
+use swarm_api::{EventType, Incident, Node, Notification, REDACTED, Service, Task, TaskState};
 use swarm_problem::{Problem, Severity};
 use swarm_raft_store::View;
 
@@ -126,7 +127,26 @@ fn public_text(problem: &Problem, task: Option<&Task>) -> (String, String) {
     if observations.is_some_and(|seen| !seen.unknown_names.is_empty()) {
         return (cause, "run 'swarmctl doctor' for the details and the remedy".to_owned());
     }
+    if problem.remedy.contains("swarmctl doctor") {
+        return (cause, problem.remedy.clone());
+    }
     (cause, format!("{}; 'swarmctl doctor' has the details", problem.remedy))
+}
+
+/// Returns the message about the end of an incident. A removed service or node was not repaired.
+pub(crate) fn resolution(view: &View, incident: Incident) -> Option<Notification> {
+    let mut resolution = incident.resolution?;
+    let name = resolution.name.as_str();
+    let is_removed = match resolution.kind.as_str() {
+        Service::NOUN => view.by_name::<Service>(name).is_none(),
+        Node::NOUN => view.all::<Node>().all(|node| node.trusted_name() != name),
+        _ => false,
+    };
+
+    if is_removed && incident.node_id.is_empty() {
+        resolution.message += ", because it was removed";
+    }
+    Some(resolution)
 }
 
 fn hash(text: &str) -> u64 {

@@ -14,7 +14,7 @@ use swarm_problem::{CHECK_FAILED, Problem, Severity};
 use swarm_raft_store::View;
 use tokio::time::Instant;
 
-use crate::finding::{Finding, group};
+use crate::finding::{Finding, group, resolution};
 use crate::maintenance;
 
 /// Time for which a problem, or its absence, must last. It spans two reports of a node.
@@ -207,7 +207,7 @@ impl Comparison<'_> {
                 self.decision.incidents.push(incident);
             } else if !self.announced_objects.contains(&incident.object_key) {
                 // Otherwise, it has turned into another problem, as a low disk does into a full one.
-                self.decision.notifications.extend(incident.resolution);
+                self.decision.notifications.extend(resolution(self.scan.view, incident));
             }
         }
     }

@@ -95,7 +95,11 @@ fn check_endpoint(
             email::validate(settings).map_err(|error| ApiError::Invalid(error.to_string()))?;
         }
         Some(_) => return invalid("addresses and a user require the payload email"),
-        None if is_email => return invalid("an email needs a sender and at least one recipient"),
+        None if is_email || endpoint.mail_server().is_ok() => {
+            return invalid(
+                "an email needs a sender and at least one recipient: set --from and --to",
+            );
+        }
         None => {}
     }
     if (is_email || format == NotificationFormat::Heartbeat) && !endpoint.signing_secret.is_empty()

@@ -49,7 +49,7 @@ impl NotificationSender for FakeReceiver {
 struct Fixture {
     context: ControlContext,
     receiver: Arc<FakeReceiver>,
-    /// The problems in addition to those of the core's checks.
+    /// The problems in addition to the nodes that are down.
     reported: Arc<Mutex<Report>>,
     leader: JoinSet<()>,
 }
@@ -79,6 +79,9 @@ impl Fixture {
         let store = self.context.store.clone();
         let clock = self.context.clock.clone();
         let reported = self.reported.clone();
+        // Each check takes a blocking thread, and these tests scan thousands of times.
+        let mut checks = swarm_problem::Checks::default();
+        checks.add(swarm_control::node::problems::DownNodes);
 
         let mut controllers = swarm_controller::Controllers::default();
         controllers.add(Delivery {
@@ -89,7 +92,7 @@ impl Fixture {
         controllers.add(Detector::new(
             store.clone(),
             clock.clone(),
-            swarm_manager::problems::core_checks(),
+            checks,
             Box::new(move |_| reported.lock().clone()),
         ));
 
@@ -176,7 +179,7 @@ async fn every_continuously_checked_problem_is_delivered_and_resolved() {
         for sent in fixture.receiver.attempts.lock().iter() {
             assert_eq!(sent.text(), "service web: cause\nRemedy: remedy");
         }
-        let mut sent = fixture.sent().await;
+        let mut sent = fixture.sent_within(Duration::ZERO).await;
         fixture.report(|_| {});
         sent.extend(fixture.sent().await);
 
@@ -364,7 +367,8 @@ async fn message_omits_a_cause_that_quotes_a_command() {
         fixture.receiver.attempts.lock().iter().map(Notification::text).collect();
     let start =
         "service web: its tasks have exited\nRemedy: fix it; 'swarmctl doctor' has the details";
-    assert_eq!(texts, [start, "service web: resolved (was: its tasks have exited)"]);
+    let end = "service web: resolved (was: its tasks have exited), because it was removed";
+    assert_eq!(texts, [start, end]);
 }
 
 #[tokio::test(start_paused = true)]
