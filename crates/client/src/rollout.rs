@@ -426,6 +426,7 @@ impl Waiter {
                 && let Some(status) = entry.tracker.check_converged(service, rollout)
             {
                 entry.progress.status = status;
+                entry.progress.is_superseded = true;
             }
         }
     }

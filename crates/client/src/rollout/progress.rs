@@ -120,6 +120,8 @@ pub struct Progress {
     pub is_job: bool,
     /// Whether the job only waits for its schedule, so that the wait says nothing about a run.
     pub is_scheduled: bool,
+    /// Whether the wait has failed only because another change has replaced the caller's.
+    pub is_superseded: bool,
     /// Status of each slot.
     pub slots: Vec<Slot>,
     /// Operations in progress that delay the service's tasks, with the names of their volumes.

@@ -83,7 +83,7 @@ impl Tracker {
         if let Some(own) = &mut self.own_change
             && let Some(status) = own.check(service, rollout, follows_rollback)
         {
-            return Progress { status, ..Progress::default() };
+            return Progress { is_superseded: status.is_final(), status, ..Progress::default() };
         }
 
         // The run of last night says nothing about this change.
@@ -132,6 +132,7 @@ impl Tracker {
             rolling_back: self.rolling_back && !service.is_job(),
             is_job: service.is_job(),
             is_scheduled: false,
+            is_superseded: false,
             slots: slots.iter().filter_map(|(key, tasks)| slot_status(*key, tasks)).collect(),
             volume_operations: volumes.iter().copied().filter_map(delaying_operation).collect(),
             canary: None,

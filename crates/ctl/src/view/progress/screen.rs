@@ -215,6 +215,7 @@ fn summary_line(view: &ServiceView<'_>, is_terminal: bool) -> String {
         Status::Done if view.progress.is_job => format!("{name}: job complete"),
         Status::Done => format!("{name}: {count}: converged"),
         // The command's error has the reason.
+        Status::Failed(_) if view.progress.is_superseded => format!("{name}: superseded"),
         Status::Failed(_) => format!("{name}: failed"),
         Status::Stabilizing { .. } => {
             format!("{name}: {count}: verifying stability")
