@@ -73,6 +73,7 @@ impl LogFilter {
         LogOptions {
             follow: self.until.is_none(),
             include_replaced: true,
+            include_deleted: true,
             tail: if is_tail { TAIL_LINES } else { -1 },
             since: self.after.map(|after| from_nanos(after.saturating_add(1))),
             until: self.until.map(from_nanos),

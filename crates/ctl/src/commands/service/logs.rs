@@ -91,6 +91,7 @@ impl ReadFlags {
             until,
             search: self.search.clone().unwrap_or_default(),
             include_replaced: true,
+            include_deleted: true,
             details: self.details,
             ..LogOptions::default()
         })

@@ -136,8 +136,8 @@ impl Subscription {
     }
 
     fn reads_deleted_tasks(&self) -> bool {
-        let LogOptions { include_replaced, tail, .. } = self.options;
-        include_replaced && tail != 0 && !self.selector.service_ids.is_empty()
+        let LogOptions { include_deleted, tail, .. } = self.options;
+        include_deleted && tail != 0 && !self.selector.service_ids.is_empty()
     }
 
     /// Adds the nodes that run the HTTP proxy. The ID of a node takes the place of a task ID.
@@ -188,8 +188,8 @@ impl Subscription {
                 ));
             }
 
-            // Docker's clients fail on a read error, which must not happen for every service while
-            // any node is down.
+            // A node without listed tasks may never have run the service, so its absence is no proof
+            // that the log is incomplete.
             let read_errors = if progress.service_by_task.is_empty() {
                 &mut errors.archive_errors
             } else {

@@ -254,7 +254,7 @@ async fn reads_deleted_tasks_only_of_the_selected_service_and_names_missing_node
     add_task(&store, Task { service_id: "other".into(), ..task("existing", "n2") }).await;
     let mut requests = broker.listen(Id::new("n1"));
     let selector = LogSelector { service_ids: vec!["web".into()], task_ids: Vec::new() };
-    let options = LogOptions { tail: -1, include_replaced: true, ..LogOptions::default() };
+    let options = LogOptions { tail: -1, include_deleted: true, ..LogOptions::default() };
     let request = SubscribeLogsRequest { selector: Some(selector), options: Some(options) };
     let mut batches = broker.subscribe(request).unwrap();
 
@@ -300,7 +300,7 @@ async fn worker_outside_the_constraints_neither_sees_a_search_nor_adds_lines() {
     let mut requests = ["n1", "n2"].map(|node| broker.listen(Id::new(node)));
     let selector = LogSelector { service_ids: vec!["web".into()], task_ids: Vec::new() };
     let search = "token".to_owned();
-    let options = LogOptions { tail: -1, include_replaced: true, search, ..Default::default() };
+    let options = LogOptions { tail: -1, include_deleted: true, search, ..Default::default() };
     let request = SubscribeLogsRequest { selector: Some(selector), options: Some(options) };
     let mut batches = broker.subscribe(request).unwrap();
 
