@@ -161,8 +161,7 @@ fn rejoined_node_keeps_its_volume(cluster: &Cluster) {
     let token = cluster.ctl("m1", &["cluster", "join-token", "-q", "worker"]).ok();
     cluster.ctl("w1", &["join", "--token", &token, &cluster.address("m1")]).ok();
 
-    let remedy =
-        format!("to keep its volumes, remove its old entry with 'swarmctl node rm {old_id}'");
+    let remedy = format!("remove the old entry with 'swarmctl node rm {old_id}'");
     wait_for_output(cluster, "m1", "swarmctl doctor", &remedy);
     cluster.ctl("m1", &["node", "rm", &old_id]).ok();
     wait_for_output(cluster, "m1", "swarmctl exec db.1 cat /data/file", "before-leave");

@@ -19,13 +19,15 @@ use crate::volume::standby::{STANDBY_FAILING, STANDBY_OUTDATED};
 
 /// Maximum length in bytes of the list of affected objects.
 const MAX_LIST_LEN: usize = 500;
-/// Maximum number of volumes whose remedy the node's problem repeats.
-const MAX_REMEDIES: usize = 2;
+/// Maximum number of volumes whose remedy, and whose standby state, the node's problem repeats.
+const MAX_VOLUMES: usize = 2;
 
 /// The problems that one node explains.
 #[derive(Default)]
 struct Consequences {
     subjects: BTreeSet<String>,
+    /// These say why a volume does not fail over.
+    standby_states: Vec<String>,
     remedies: Vec<String>,
 }
 
@@ -47,32 +49,40 @@ pub fn link(view: &View, problems: &mut [Problem]) {
             problem.caused_by.push(cause);
 
             let consequences = by_node.entry(&node.id).or_default();
-            consequences.subjects.insert(problem.subject());
+            let subject = problem.subject();
             if problem.code == VOLUME_UNAVAILABLE.code {
-                consequences.remedies.push(format!(
-                    "for {}: {}",
-                    problem.subject(),
-                    problem.remedy
-                ));
+                consequences.remedies.push(format!("for {subject}: {}", problem.remedy));
+            } else if is_about_standby(&problem.code) {
+                consequences.standby_states.push(format!("{subject}: {}", problem.cause));
             }
+            consequences.subjects.insert(subject);
         }
     }
 
     for problem in problems.iter_mut().filter(|problem| problem.code == NODE_DOWN.code) {
-        let Some(Consequences { subjects, remedies }) = by_node.remove(problem.object_id()) else {
+        let Some(Consequences { subjects, standby_states, remedies }) =
+            by_node.remove(problem.object_id())
+        else {
             continue;
         };
 
         let mut list = Vec::from_iter(subjects).join(", ");
         truncate_middle(&mut list, MAX_LIST_LEN);
         problem.cause += &format!("; this affects {list}");
-        for remedy in remedies.iter().take(MAX_REMEDIES) {
+        for state in standby_states.iter().take(MAX_VOLUMES) {
+            problem.cause += &format!("; {state}");
+        }
+        for remedy in remedies.iter().take(MAX_VOLUMES) {
             problem.remedy += &format!("; {remedy}");
         }
-        if remedies.len() > MAX_REMEDIES {
+        if remedies.len() > MAX_VOLUMES {
             problem.remedy += "; for the other volumes, run 'swarmctl doctor SERVICE'";
         }
     }
+}
+
+fn is_about_standby(code: &str) -> bool {
+    [STANDBY_FAILING.code, STANDBY_OUTDATED.code].contains(&code)
 }
 
 /// Returns the IDs of the nodes whose absence would explain the problem.
@@ -93,7 +103,7 @@ fn needed_nodes<'v>(view: &'v View, problem: &Problem) -> BTreeSet<&'v str> {
     if code == VOLUME_UNAVAILABLE.code && volume.conflicts.is_empty() && !volume.is_reverted() {
         nodes.insert(volume.node_id.as_str());
     }
-    if [STANDBY_FAILING.code, STANDBY_OUTDATED.code].contains(&code) {
+    if is_about_standby(code) {
         nodes.insert(volume.node_id.as_str());
         nodes.extend(volume.standby.as_deref().map(|standby| standby.node_id.as_str()));
     }
@@ -153,10 +163,12 @@ mod tests {
         DownNodes.check(&view, world.now, &mut report);
         report.add(&SERVICE_DEGRADED, object("service", "web"), "", "change the constraints");
         report.add(&VOLUME_UNAVAILABLE, object("volume", "data"), "", "restore a backup");
+        report.add(&STANDBY_FAILING, object("volume", "data"), "no failover", "");
         link(&view, &mut report.problems);
 
         let [problem] = &root_causes(report.problems)[..] else { panic!("expected one problem") };
-        assert!(problem.cause.ends_with("; this affects service web, volume data"), "{problem:?}");
+        let effects = "; this affects service web, volume data; volume data: no failover";
+        assert!(problem.cause.ends_with(effects), "{problem:?}");
         assert!(problem.remedy.ends_with("; for volume data: restore a backup"), "{problem:?}");
     }
 
