@@ -258,6 +258,8 @@ mod tests {
                 "migration",
                 "online",
                 "package",
+                "retention",
+                "ui",
                 "upgrade",
                 "volumes",
                 "windows"

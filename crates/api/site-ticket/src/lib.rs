@@ -22,7 +22,9 @@ pub struct Signer(Ed25519KeyPair);
 impl Signer {
     /// Returns the key of a cluster, or `None` if `cluster` lacks the key of its root CA.
     pub fn of(cluster: &Cluster) -> Option<Self> {
-        Self::derive(&cluster.root_ca.as_ref()?.key_pem)
+        let root_ca = cluster.root_ca.as_ref().filter(|root_ca| !root_ca.key_pem.is_empty())?;
+        // A recovered state lacks the later revocations, so a recovery must end all tickets.
+        Self::derive(&format!("{}{}", root_ca.key_pem, cluster.recovery_id))
     }
 
     /// Returns the key that belongs to `secret`, or `None` if `secret` is empty.
@@ -74,6 +76,16 @@ mod tests {
             assert_eq!(verify(signer.public_key(), &changed), None, "{index}");
             assert_eq!(verify(signer.public_key(), &signed[..index]), None, "{index}");
         }
+    }
+
+    #[test]
+    fn recovery_replaces_the_key() {
+        let key = |recovery_id: u64| {
+            let root_ca = Some(swarm_api::RootCa { key_pem: "a".into(), ..Default::default() });
+            let cluster = Cluster { root_ca, recovery_id, ..Cluster::default() };
+            Signer::of(&cluster).unwrap().public_key().to_vec()
+        };
+        assert_ne!(key(0), key(7));
     }
 
     #[test]
