@@ -20,6 +20,8 @@ use crate::membership::{LockedState, Member, Membership};
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for a pending role change to complete.
 const ROLE_CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Time for this manager to learn of a demotion that the leader has just acknowledged.
+const DEMOTION_DELAY: Duration = Duration::from_secs(3);
 /// Timeout for a request, after which the next manager is tried.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Delay between rounds of requests to all managers.
@@ -59,7 +61,9 @@ impl Membership {
         };
 
         let mut warning = String::new();
-        if !is_outsider && let Some((manager, impact)) = manager_after_role_change(member).await {
+        if !is_outsider
+            && let Some((manager, impact)) = manager_after_role_change(member, force).await
+        {
             let removal = impact.removal;
             if !force {
                 return Err(Status::failed_precondition(leave_error(&impact)));
@@ -130,13 +134,22 @@ impl QuorumImpact {
 
 /// Returns the local manager, or `None` on a worker. Waits for a pending role change, so that a
 /// recently demoted node leaves as a worker.
-async fn manager_after_role_change(member: &Member) -> Option<(Manager, QuorumImpact)> {
-    let deadline = Instant::now() + ROLE_CHANGE_TIMEOUT;
+async fn manager_after_role_change(
+    member: &Member,
+    force: bool,
+) -> Option<(Manager, QuorumImpact)> {
+    let start = Instant::now();
+    let deadline = start + ROLE_CHANGE_TIMEOUT;
     loop {
         // A clone leaves like a worker, because it would otherwise remove the original.
         let manager = member.manager().await.filter(|manager| !manager.is_clone())?;
         let impact = QuorumImpact::compute(&manager, &member.identity().node_id).await;
-        if !impact.is_role_changing || timeout_at(deadline, sleep(RETRY_DELAY)).await.is_err() {
+
+        // A follower's replica lags, so it must not refuse at once.
+        let may_be_demoted =
+            !force && impact.removal.remaining > 0 && start.elapsed() < DEMOTION_DELAY;
+        let must_wait = impact.is_role_changing || may_be_demoted;
+        if !must_wait || timeout_at(deadline, sleep(RETRY_DELAY)).await.is_err() {
             return Some((manager, impact));
         }
     }

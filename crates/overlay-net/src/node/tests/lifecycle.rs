@@ -126,7 +126,9 @@ async fn deletion_cleans_up_and_allows_id_reuse() {
     assert!(net.network_ids().await.is_empty());
     let mut remaining = list_files(&cluster.hosts[0].config.run_dir);
     // These lists are retained because they do not belong to a network.
-    remaining.retain(|file| !file.ends_with("nodes-addresses.json") && !file.ends_with("kept-ports.json"));
+    remaining.retain(|file| {
+        !file.ends_with("nodes-addresses.json") && !file.ends_with("kept-ports.json")
+    });
     assert!(remaining.is_empty(), "{remaining:?}");
     // The VNI can be reused by another network.
     let mut table = cluster.table(1, 0, &[]);
