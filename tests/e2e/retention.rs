@@ -79,8 +79,19 @@ fn deployments_fit_on_a_small_disk_and_keep_their_logs_and_builds() {
         if nodes.stdout.contains("m1 Down") { Ok(()) } else { Err(nodes.stdout) }
     });
 
-    let command = ["sh", "-c", "echo spare $(cat /spare); exec sleep 9999"];
-    cluster.create_service("m2", &[&["--name", "late", "unused:1"][..], &command].concat());
+    // The tag may have moved in m1's last seconds, so the error offers the copy by its digest.
+    let pinned = eventually("the spare copy is offered", || {
+        let create = ["service", "create", "-d", "--name", "by-tag", "unused:1"];
+        let error = cluster.ctl("m2", &create).stderr;
+        let pinned = error.split([' ', ')']).find(|word| word.starts_with("unused:1@sha256:"));
+        if let Some(pinned) = pinned {
+            return Ok(pinned.to_owned());
+        }
+        cluster.ctl("m2", &["service", "rm", "by-tag"]);
+        Err(error)
+    });
+    let script = "echo spare $(cat /spare); exec sleep 9999";
+    cluster.create_service("m2", &["--name", "late", &pinned, "sh", "-c", script]);
     cluster.wait_logged("m2", "late", &format!("spare {COUNT}"));
     let incomplete = cluster.ctl("m2", &["service", "logs", "app_web"]).stderr;
     assert!(incomplete.contains("node m1 is not available"), "{incomplete}");

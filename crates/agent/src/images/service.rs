@@ -71,10 +71,19 @@ impl Images for ImageService {
         let distribution = match distribution {
             Ok(distribution) => distribution,
             Err(error) => {
-                let cause = error.to_string();
+                let mut cause = error.to_string();
                 let found = self.resolve_in_cluster(&reference, restriction, error).await?;
+                let pinned = parsed.pinned(&found.manifest_digest).familiar();
+                // No node has the tag, so the digest is that of a spare copy.
+                if !found.found {
+                    cause = format!(
+                        "the manager that has this tag is not available (to deploy its last known \
+                         build, use the image {pinned})"
+                    );
+                }
+
                 return Ok(Response::new(ResolveImageResponse {
-                    pinned: parsed.pinned(&found.manifest_digest).familiar(),
+                    pinned,
                     registry_error: found.is_cached_tag.then_some(cause),
                     ..Default::default()
                 }));
@@ -244,7 +253,7 @@ impl ImageService {
             let mut found = None;
             if let Some(fetcher) = (self.fetcher)() {
                 // The lost manager may have moved the tag in its last seconds, so a spare copy is
-                // treated like a cached tag: with a warning, and never in place of a running image.
+                // treated like a cached tag: the user must accept it.
                 let spare = |manifest_digest| FindImageResponse {
                     manifest_digest,
                     is_cached_tag: true,
