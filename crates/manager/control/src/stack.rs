@@ -16,7 +16,7 @@ mod file;
 pub mod follow;
 mod gc;
 pub(crate) mod history;
-mod inputs;
+pub(crate) mod inputs;
 mod manifest;
 mod network;
 pub mod outcome;

@@ -11,7 +11,7 @@ use swarm_orchestrator::task_stacks;
 use swarm_raft_store::{Transaction, View};
 
 use crate::operator::ownership::members;
-use crate::stack::variables;
+use crate::stack::{inputs, variables};
 
 /// Maximum number of tasks that [`describe_remaining`] names.
 const MAX_DESCRIBED: usize = 5;
@@ -58,6 +58,7 @@ pub(super) fn raise(
     for service in members::<Service>(&view, stack) {
         remove_image_labels(tx, service)?;
     }
+    inputs::forget(tx, stack)?;
 
     let metas = unterminated_tasks(&view, stack).filter_map(|task| task.meta);
     let newest = metas.map(|meta| meta.created_index).max();

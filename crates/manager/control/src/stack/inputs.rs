@@ -4,11 +4,12 @@
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::service_spec::Mode;
-use swarm_api::{ReplicatedMode, Service, Stack, StackInputs, VariableChanges};
-use swarm_raft_store::View;
+use swarm_api::{ReplicatedMode, Service, Stack, StackInputs, StackManifest, VariableChanges};
+use swarm_raft_store::{Transaction, View};
 
 use super::writer::StackWriter;
 use super::{follow, revision};
+use crate::operator::ownership::members;
 use crate::{operator, policy};
 
 /// Returns the inputs of the latest revision of `stack`, if it has recorded any.
@@ -26,12 +27,20 @@ pub fn for_sync(view: &View, stack: &Stack) -> StackInputs {
         .without_variables(stack.unset_variables())
 }
 
-/// Returns whether the stack has had operators, and now has rights that their values must not get:
-/// host access, or signatures for its builds.
+/// Returns whether the stack has had operators, whose values must not reach its signed builds.
 pub fn excludes_operators(view: &View, stack: &Stack) -> bool {
-    let signs_builds = stack.follow.as_ref().is_some_and(|follow| follow.sign_builds);
-    policy::stored(view, stack.name())
-        .is_some_and(|policy| policy.had_operators && (signs_builds || policy.has_host_access()))
+    stack.follow.as_ref().is_some_and(|follow| follow.sign_builds)
+        && policy::stored(view, stack.name()).is_some_and(|policy| policy.had_operators)
+}
+
+/// Deletes the records of `stack` when an admin trusts what its operators have deployed. The admin
+/// cannot review the values, which could later become the source of a bind mount.
+pub fn forget(tx: &mut Transaction, stack: &str) -> Result<(), ApiError> {
+    let view = tx.view().clone();
+    for manifest in members::<StackManifest>(&view, stack).filter(|m| m.inputs.is_some()) {
+        tx.update(StackManifest { inputs: None, ..manifest.clone() })?;
+    }
+    Ok(())
 }
 
 /// Returns `inputs` as the new revision records them. Fails if they lack a value or a file that the
