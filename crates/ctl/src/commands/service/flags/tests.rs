@@ -195,7 +195,7 @@ fn rejects_invalid_values() {
         ),
         (
             "--mode global-job --timezone UTC nginx",
-            "--timezone, --concurrency and --history require",
+            "--history and --run-timeout require --schedule",
         ),
         ("--name a.b nginx", "valid as a DNS name component"),
         ("Nginx", "must be lowercase"),
