@@ -29,6 +29,7 @@ fn step(key: &str, layers: Vec<Layer>) -> CachedStep {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn cache_counts_both_forms_of_every_layer_that_it_holds() {
     let (_dir, store) = temp_store().await;
     let lower = add_layer(&store, &[], 1).await;
@@ -45,6 +46,7 @@ async fn cache_counts_both_forms_of_every_layer_that_it_holds() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn replaced_step_leaves_no_layer() {
     let (dir, store) = temp_store().await;
     for byte in [1, 2] {
@@ -55,6 +57,7 @@ async fn replaced_step_leaves_no_layer() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn layer_of_a_step_that_was_pruned_during_its_build_is_removed_afterwards() {
     let (dir, store) = temp_store().await;
     let layers = add_layer(&store, &[], 1).await;
@@ -71,6 +74,7 @@ async fn layer_of_a_step_that_was_pruned_during_its_build_is_removed_afterwards(
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn opens_the_build_cache_of_version_0_1() {
     let (dir, store) = temp_store().await;
     let old = step("old", add_layer(&store, &[], 1).await);
@@ -86,6 +90,7 @@ async fn opens_the_build_cache_of_version_0_1() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn superseded_images_are_collected_unless_they_are_used_or_spare_copies() {
     let (_dir, store) = temp_store().await;
     let mut images = Vec::new();
@@ -114,6 +119,7 @@ async fn superseded_images_are_collected_unless_they_are_used_or_spare_copies() 
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn idle_layers_are_removed_and_can_be_unpacked_again() {
     let (dir, store) = temp_store().await;
     let idle = build(&store, "web", 1).await;
