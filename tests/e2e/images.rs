@@ -131,7 +131,13 @@ fn pulls_fall_back_to_peers_without_registry() {
     cluster.ctl("m1", &["image", "pull", &next.reference]).ok();
 
     drop(signing);
-    let global = ["--name", "s", "--mode", "global", &image, "sleep", "1000"];
+
+    // The tag may have moved, so only a digest is accepted now.
+    let digests =
+        cluster.ctl("m1", &["image", "inspect", "-f", "{{json .RepoDigests}}", &image]).ok();
+    let digest = digests.split("tools/busybox@").nth(1).and_then(|rest| rest.split('"').next());
+    let pinned = format!("{image}@{}", digest.expect("a pulled image should have a digest"));
+    let global = ["--name", "s", "--mode", "global", &pinned, "sleep", "1000"];
     cluster.create_service("m1", &global);
     cluster.wait_running("m1", "s", 3);
     assert_eq!(images(&cluster, "w2").len(), 1, "w2 should have fetched the image from a peer");
