@@ -56,7 +56,10 @@ fn canceled_move_leaves_task_running(cluster: &Cluster) {
 
 fn standalone_container_blocks_move(cluster: &Cluster) {
     create_stateful(cluster, "shared", "m1", "");
-    assert_fails(cluster, "run --rm -v shared:/data busybox sleep 1", "second-writer:shared");
+    let refused = cluster.shell("m1", "swarmctl run --rm -v shared:/data busybox sleep 1");
+    assert_eq!(refused.code, Some(125), "{refused:?}");
+    assert!(refused.stderr.contains("swarm.accept=second-writer:shared"), "{refused:?}");
+
     cluster.shell("m1", "swarmctl run -d --name writer -v shared:/other busybox sleep 1000").ok();
     assert_fails(cluster, "volume move shared w2", "writer");
     wait_on(cluster, "shared", "m1");

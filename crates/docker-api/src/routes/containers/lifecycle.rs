@@ -39,8 +39,11 @@ pub async fn start(State(api): State<Api>, Path(id): Path<String>) -> Result<Sta
 
     api.engine().admit_container(&container).await?;
     match api.containers().start(&container.id).await {
-        // A concurrent request started the container.
-        Err(ContainersError::InvalidState(_)) if find(&api, &id)?.phase == Phase::Running => {
+        // A concurrent request started the container. After any other error, `--rm` may have
+        // removed the container, which must not hide the cause.
+        Err(ContainersError::InvalidState(_))
+            if find(&api, &id).is_ok_and(|container| container.phase == Phase::Running) =>
+        {
             Ok(StatusCode::NOT_MODIFIED)
         }
         Err(error) => Err(error.into()),
