@@ -268,6 +268,10 @@ fn hostile_repository_changes_nothing(f: &Fixture) {
 #[ignore = "needs root, curl, git"]
 fn webhook_commit_is_applied_once_across_leader_change() {
     let f = Fixture::new(3);
+    // The tag must outlive the leader.
+    for manager in MANAGERS {
+        f.cluster.load_busybox(manager);
+    }
     f.store_secret("create hook", WEBHOOK_KEY);
     let first = f.git.push("shop", &compose("1"));
     f.ctl(&f.follow("shop", "-q --interval 24h --credentials git --webhook-secret hook")).ok();

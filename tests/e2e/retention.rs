@@ -73,11 +73,22 @@ fn deployments_fit_on_a_small_disk_and_keep_their_logs_and_builds() {
         let images = cluster.ctl("m2", &["image", "ls", "--format", "{{.Repository}}"]).stdout;
         if images.lines().any(|name| name == "unused") { Ok(()) } else { Err(images) }
     });
+    cluster.ctl("m1", &["image", "tag", "busybox", "loaded:1"]).ok();
+    let file = dir.path().join("loaded.yaml");
+    std::fs::write(&file, "services: {web: {image: loaded:1, deploy: {replicas: 0}}}").unwrap();
+    let deploy = ["stack", "deploy", "-d", "-c", &file.display().to_string(), "loaded"];
+    cluster.ctl("m1", &deploy).ok();
+
     cluster.lab().kill("m1").unwrap();
     eventually("m1 is down", || {
         let nodes = cluster.ctl("m2", &["node", "ls", "--format", "{{.Hostname}} {{.Status}}"]);
         if nodes.stdout.contains("m1 Down") { Ok(()) } else { Err(nodes.stdout) }
     });
+
+    let outdated = cluster.ctl("m2", &deploy);
+    assert_eq!(outdated.code, Some(1), "{outdated:?}");
+    assert!(outdated.stderr.contains("--resolve-image changed"), "{outdated:?}");
+    cluster.ctl("m2", &[&deploy[..], &["--resolve-image", "changed"]].concat()).ok();
 
     // The tag may have moved in m1's last seconds, so the error offers the copy by its digest.
     let pinned = eventually("the spare copy is offered", || {

@@ -8,7 +8,7 @@ mod superseded;
 mod tracker;
 
 use std::collections::HashMap;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use swarm_api::object::Stored;
 use swarm_api::rollout_status::State;
@@ -377,8 +377,9 @@ impl Waiter {
             if is_any_starting {
                 entry.tracker.postpone_answer(elapsed);
             }
-            let mut progress =
-                entry.tracker.advance(&Observation { service, rollout, tasks, volumes, elapsed });
+            let now = SystemTime::now().into();
+            let observation = Observation { service, rollout, tasks, volumes, elapsed, now };
+            let mut progress = entry.tracker.advance(&observation);
 
             // The service will be restarted when its dependency has been updated.
             if progress.status == Status::Done && awaiting_restart.contains(id) {

@@ -4,14 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_api::object::Stored;
 use swarm_api::stack::IMAGE_LABEL;
-use swarm_api::{NodeRole, PullPolicy, Reachability, Service, ServiceSpec};
+use swarm_api::{PullPolicy, Service, ServiceSpec};
 use swarm_reference::ImageRef;
-use swarm_rpc::ListNodesRequest;
 
 use super::error::DeployError;
+use crate::Client;
 use crate::frontend::Frontend;
 use crate::image::{self, Lookup, PinnedImage, image_mut};
-use crate::{CallError, Client, call};
 
 /// Policy for registry lookups.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -91,35 +90,12 @@ impl<'a> Resolver<'a> {
         };
         self.results.insert(name.to_owned(), lookup.clone());
 
-        if fallback == Fallback::Deployed
-            && matches!(lookup, Lookup::Failed { .. })
-            && may_be_on_absent_manager(self.client, name).await?
-        {
-            self.warnings.extend(lookup.kept_image_warning(name));
-            return Ok(None);
-        }
-
         if self.policy == ResolveImage::Always {
             lookup.require_current(name, fallback == Fallback::Deployed)?;
         }
         self.warnings.extend(lookup.stale_image_warning(name));
         Ok(lookup.into_image())
     }
-}
-
-/// Returns whether `name` may be the tag of an image that was loaded on a manager that is down. The
-/// loss of one manager must not prevent deployments.
-async fn may_be_on_absent_manager(client: &Client, name: &str) -> Result<bool, CallError> {
-    if ImageRef::parse(name).is_ok_and(|image| image.has_registry_host()) {
-        return Ok(false);
-    }
-
-    let request = ListNodesRequest { roles: vec![NodeRole::Manager.into()], ..Default::default() };
-    let managers = call!(client, list_nodes, request)?.nodes;
-    Ok(managers.iter().any(|node| {
-        let reachability = node.manager_status.as_ref().map(|status| status.reachability());
-        node.is_down() || reachability == Some(Reachability::Unreachable)
-    }))
 }
 
 /// Pins the image of each service. Returns the images that could not be resolved.

@@ -15,7 +15,7 @@ pub struct WaitTarget {
     pub deployed_stack: Option<String>,
     /// Whether the user requested a rollback.
     pub(super) rolling_back: bool,
-    /// Whether the tasks must remain running for the monitor period.
+    /// Whether the monitor period starts with the wait, and not with the start of the tasks.
     pub(super) verify_stability: bool,
     /// Whether the wait judges a deployment, whose tasks must answer and must not be superseded.
     pub(super) is_deployment: bool,
@@ -50,7 +50,8 @@ impl WaitTarget {
         }
     }
 
-    /// Creates a target for a service that a deployment leaves unchanged. Stability is not verified.
+    /// Creates a target for a service that a deployment leaves unchanged. The time that its tasks
+    /// have already run counts toward the monitor period.
     pub fn already_running(service_id: &str, name: &str) -> Self {
         WaitTarget { verify_stability: false, ..Self::converge(service_id, name) }
     }

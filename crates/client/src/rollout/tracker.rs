@@ -10,6 +10,7 @@ use std::time::Duration;
 use swarm_api::object::Stored;
 use swarm_api::rollout_status::State;
 use swarm_api::slot::{self, Slots};
+use swarm_api::time::UnixTime;
 use swarm_api::{
     RestartCondition, RolloutStatus, Service, Task, TaskState, UpdateState, Volume,
     VolumeOperation, VolumePhase, defaults, duration,
@@ -32,6 +33,8 @@ pub struct Observation<'a> {
     pub volumes: &'a [&'a Volume],
     /// Time elapsed since the start of the wait.
     pub elapsed: Duration,
+    /// The client's clock, which is compared only with the start of a task.
+    pub now: UnixTime,
 }
 
 /// State carried between observations of a service.
@@ -321,13 +324,17 @@ impl Tracker {
             return Status::InProgress;
         }
 
-        let total = if self.verify_stability && rollout.total > 0 {
+        let total = if self.own_change.is_some() && rollout.total > 0 {
             monitor_period(service, self.rolling_back)
         } else {
             Duration::ZERO
         };
         let stable_since = *self.stable_since.get_or_insert(elapsed);
-        let stable_for = elapsed.saturating_sub(stable_since);
+        let mut stable_for = elapsed.saturating_sub(stable_since);
+        if !self.verify_stability {
+            // A concurrent deployment may have started the tasks a moment ago.
+            stable_for = stable_for.max(shortest_uptime(observation));
+        }
 
         let is_release_suspended = service.canary.is_some() && rollout.total == 0;
         let has_converged = rollout.state() == State::Converged || is_release_suspended;
@@ -345,6 +352,14 @@ fn delaying_operation(volume: &Volume) -> Option<(String, VolumeOperation)> {
     let delays_tasks =
         operation.kind().creates_generation() || operation.phase() == VolumePhase::Finalizing;
     delays_tasks.then(|| (volume.name().to_owned(), operation.clone()))
+}
+
+/// Returns how long the newest running task has run.
+fn shortest_uptime(observation: &Observation<'_>) -> Duration {
+    let running = observation.tasks.iter().filter(|task| task.state() == TaskState::Running);
+    let starts = running.filter_map(|task| task.status.as_ref()?.timestamp.as_ref());
+    let uptimes = starts.map(|start| observation.now.saturating_duration_since(start.into()));
+    uptimes.min().unwrap_or(Duration::MAX)
 }
 
 fn monitor_period(service: &Service, rolling_back: bool) -> Duration {

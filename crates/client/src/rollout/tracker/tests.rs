@@ -1,6 +1,5 @@
 //! Tracker tests with simulated manager responses.
 
-use swarm_api::time::UnixTime;
 use swarm_api::{
     Annotations, Meta, ReplicatedJobMode, RestartPolicy, ServiceSpec, TaskSpec, TaskStatus,
     UpdateConfig, UpdateStatus, service_spec,
@@ -63,7 +62,8 @@ impl Fixture {
         };
         let (tasks, elapsed) = (&tasks.iter().collect::<Vec<_>>(), Duration::from_secs(self.now));
         let (service, volumes) = (&self.service, &[&self.volume]);
-        self.tracker.advance(&Observation { service, rollout, tasks, volumes, elapsed })
+        let now = UnixTime::from_nanos(swarm_api::time::nanos(elapsed));
+        self.tracker.advance(&Observation { service, rollout, tasks, volumes, elapsed, now })
     }
 
     fn converged(&mut self) -> Status {
@@ -225,6 +225,23 @@ fn skips_verification_if_unnecessary() {
     let monitor = Some(swarm_api::time::to_proto(Duration::ZERO));
     unmonitored.spec().update = Some(UpdateConfig { monitor, ..UpdateConfig::default() });
     assert_eq!(unmonitored.converged(), Status::Done);
+}
+
+#[test]
+fn unchanged_service_is_monitored_until_its_tasks_have_run_for_the_period() {
+    let mut started = running(1);
+    started.status.as_mut().unwrap().timestamp = Some(swarm_api::time::from_nanos(0));
+    let observe = |wait: &mut Fixture, seconds| {
+        wait.at(seconds).observe(State::Converged, 1, std::slice::from_ref(&started)).status
+    };
+
+    let mut concurrent = Fixture::new(WaitTarget::already_running);
+    let (remaining, total) = (Duration::from_secs(3), Duration::from_secs(5));
+    assert_eq!(observe(&mut concurrent, 2), Status::Stabilizing { remaining, total });
+    assert_eq!(observe(&mut concurrent, 5), Status::Done);
+
+    assert_eq!(observe(&mut Fixture::new(WaitTarget::already_running), 60), Status::Done);
+    assert_eq!(observe(&mut Fixture::new(WaitTarget::restarted), 0), Status::Done);
 }
 
 #[test]
