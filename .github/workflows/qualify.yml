@@ -54,9 +54,9 @@ jobs:
           # The gate and the benchmarks build the last release from the history.
           fetch-depth: 0
       - run: cargo xtask qualify --force "$SUITE"
-      # The page records the seed that reproduces a failure.
+      # The table records the seed that reproduces a failure.
       - uses: actions/upload-artifact@v7
         if: ${{ !cancelled() }}
         with:
           name: qualification-${{ matrix.suite }}
-          path: docs/qualification.md
+          path: target/qualify/results.md

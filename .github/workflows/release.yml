@@ -9,7 +9,7 @@ permissions:
   contents: read
 
 jobs:
-  # The first two jobs run the build scripts of all dependencies, so they have no access to the keys.
+  # The first three jobs run the build scripts of all dependencies, so they have no access to the keys.
   build:
     strategy:
       matrix:
@@ -47,8 +47,30 @@ jobs:
           if-no-files-found: error
           retention-days: 7
 
+  gate:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 360
+    container:
+      image: rust:1.100.1-bookworm
+      options: --privileged --init --volume /tmp --volume /var/tmp
+    env:
+      # The checkout belongs to the runner's user, but the job runs as root.
+      GIT_CONFIG_PARAMETERS: "'safe.directory=*'"
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+          # The gate builds the last release from the history.
+          fetch-depth: 0
+      - run: cargo xtask qualify
+      - uses: actions/upload-artifact@v7
+        if: ${{ !cancelled() }}
+        with:
+          name: qualification
+          path: target/qualify/results.md
+
   sign:
-    needs: [build, clients]
+    needs: [build, clients, gate]
     environment: release
     runs-on: ubuntu-24.04
     timeout-minutes: 60

@@ -47,7 +47,7 @@ usage: cargo xtask COMMAND
   verify             Check formatting, lints, repository rules, links and all tests (as in CI)
   qualify [--force] [SUITE…]
                      Run the release gate or the named slow suites, and record the results in
-                     docs/qualification.md; --force also runs those that have already passed
+                     target/qualify/results.md; --force also runs those that have passed
   qualify --list [COMMIT]
                      Print the weekly jobs, or the suites whose subject has changed since COMMIT,
                      as the output of a GitHub Actions step

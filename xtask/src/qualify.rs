@@ -5,7 +5,7 @@
 //! - [`suite`]: the suites and the package that they test.
 //! - [`baseline`]: the last release, for upgrades and benchmarks.
 //! - [`sources`]: the commit to which a result belongs.
-//! - [`page`]: the results in `docs/qualification.md`, which are the only state.
+//! - [`page`]: the results in `target/qualify/results.md`, which are the only state.
 
 mod baseline;
 mod page;

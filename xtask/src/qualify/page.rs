@@ -1,14 +1,20 @@
-//! The table of results in `docs/qualification.md`. A write atomically replaces one row, and
-//! preserves the rest of the page.
+//! The table of results, which is published with a release. A write atomically replaces one row.
 
 use std::fs;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 
-/// Path of the page in the repository.
-pub const PATH: &str = "docs/qualification.md";
+use super::plan::GATE_SUITES;
+use super::suite::SUITES;
+
+/// Path of the page, relative to the repository's root.
+pub const PATH: &str = "target/qualify/results.md";
+
+const HEADER: &str =
+    "| Suite | Result | Commit | Date | Duration | Seed |\n|---|---|---|---|--:|--:|";
 
 /// The result of the last run of a suite.
 #[derive(Debug, Clone, Copy)]
@@ -40,7 +46,7 @@ pub struct Record {
     pub seed: Option<u64>,
 }
 
-/// The page. It is read on every access, because it may be edited while a suite runs.
+/// The page. It does not exist before the first run.
 pub struct Page {
     path: PathBuf,
 }
@@ -50,10 +56,11 @@ impl Page {
         Self { path: root.join(PATH) }
     }
 
-    /// Returns the commit of the suite's last run, if it passed. Fails if the suite has no row.
+    /// Returns the commit of the suite's last run, if it passed.
     pub fn passing_commit(&self, suite: &str) -> Result<Option<String>> {
         let text = self.read()?;
-        let cells: Vec<&str> = find_row(&text, suite)?.split('|').map(str::trim).collect();
+        let row = find_row(&text, suite).unwrap_or_default();
+        let cells: Vec<&str> = row.split('|').map(str::trim).collect();
         match cells[..] {
             [_, _, outcome, commit, ..] if outcome == Outcome::Passed.label() => {
                 Ok(Some(commit.to_owned()))
@@ -62,25 +69,43 @@ impl Page {
         }
     }
 
-    /// Replaces the suite's row. Fails if it has none.
+    /// Records a run of the suite. The suites of the gate have a row even before they run, so that
+    /// an incomplete gate does not look like one that has passed.
     pub fn write(&self, suite: &str, record: &Record) -> Result<()> {
         let text = self.read()?;
-        let updated = text.replacen(find_row(&text, suite)?, &format_row(suite, record), 1);
+        let mut lines = vec![HEADER.to_owned()];
+        for name in SUITES.iter().map(|known| known.name) {
+            if name == suite {
+                lines.push(format_row(name, record));
+            } else if let Some(row) = find_row(&text, name) {
+                lines.push(row.to_owned());
+            } else if GATE_SUITES.contains(&name) {
+                lines.push(format!("| `{name}` | not run | | | | |"));
+            }
+        }
+
+        self.replace(&(lines.join("\n") + "\n")).with_context(|| format!("failed to write {PATH}"))
+    }
+
+    fn replace(&self, text: &str) -> Result<()> {
+        fs::create_dir_all(self.path.parent().context("the path has no directory")?)?;
 
         let partial = self.path.with_extension("partial");
-        let written = fs::write(&partial, updated).and_then(|()| fs::rename(&partial, &self.path));
-        written.with_context(|| format!("failed to write {PATH}"))
+        fs::write(&partial, text)?;
+        Ok(fs::rename(&partial, &self.path)?)
     }
 
     fn read(&self) -> Result<String> {
-        fs::read_to_string(&self.path).with_context(|| format!("failed to read {PATH}"))
+        match fs::read_to_string(&self.path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(String::new()),
+            result => result.with_context(|| format!("failed to read {PATH}")),
+        }
     }
 }
 
-fn find_row<'a>(text: &'a str, suite: &str) -> Result<&'a str> {
+fn find_row<'a>(text: &'a str, suite: &str) -> Option<&'a str> {
     let first_cell = format!("| `{suite}` |");
-    let row = text.lines().find(|line| line.starts_with(&first_cell));
-    row.with_context(|| format!("{PATH} has no row for {suite}"))
+    text.lines().find(|line| line.starts_with(&first_cell))
 }
 
 fn format_row(suite: &str, record: &Record) -> String {

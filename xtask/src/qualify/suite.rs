@@ -24,7 +24,7 @@ const NETWORK_POLICY_ROUNDS: u32 = 150;
 const PROPERTY_SEEDS: u64 = 5;
 const SHORT_STANDBY_ROUNDS: u32 = 8;
 
-/// A suite, which has a row in `docs/qualification.md`.
+/// A suite, which `docs/qualification.md` describes.
 pub struct Suite {
     pub name: &'static str,
     /// Whether the seed that `run` receives affects the run.

@@ -4,14 +4,14 @@ use std::time::SystemTime;
 
 use super::*;
 
-/// A temporary repository with one source file and two suites.
+/// A temporary repository with one source file.
 struct Repository(PathBuf);
 
 impl Repository {
     fn new(test: &str) -> Self {
         let name = format!("xtask-qualify-{test}-{}", std::process::id());
         let repository = Self(std::env::temp_dir().join(name));
-        repository.write(page::PATH, "| `sim` | not run |\n| `fuzz` | not run |\n");
+        repository.write(".gitignore", "/target\n");
         repository.write("main.rs", "first");
         repository.git(&["init"]);
         repository.commit();
@@ -63,10 +63,10 @@ fn options(line: &str) -> Options {
 }
 
 #[test]
-fn every_suite_has_a_row() {
-    let page = Page::in_repository(&workspace::root());
+fn every_suite_is_documented() {
+    let page = fs::read_to_string(workspace::root().join("docs/qualification.md")).unwrap();
     for suite in SUITES {
-        page.passing_commit(suite.name).unwrap();
+        assert!(page.contains(&format!("`{}`", suite.name)), "{}", suite.name);
     }
 }
 
@@ -83,6 +83,7 @@ fn gate_is_the_default() {
 fn run_that_resumes_after_a_documentation_commit_records_one_commit() {
     let repository = Repository::new("one-commit");
     repository.pass("sim").unwrap();
+    repository.write("docs/guide.md", "text");
     repository.commit();
 
     assert_eq!(repository.pass("sim fuzz").unwrap(), ["fuzz"]);
@@ -156,7 +157,7 @@ fn running_suite_is_recorded_as_unfinished_with_its_seed() {
 
     result.unwrap();
     assert!(repository.page().contains("| `sim` | passed |"));
-    assert!(repository.page().contains("| `fuzz` | not run |"));
+    assert!(repository.page().contains("| `chaos` | not run |"));
 }
 
 #[test]
@@ -167,7 +168,7 @@ fn uncommitted_sources_are_rejected() {
         repository.write(path, "second");
 
         assert!(repository.pass("sim").is_err());
-        assert!(repository.page().contains("| `sim` | not run |"));
+        assert!(!repository.0.join(page::PATH).exists());
     }
 }
 
