@@ -7,9 +7,8 @@ use clap::error::ErrorKind;
 
 use super::Cli;
 
-const DOC_FILES: [&str; 3] = ["CHANGELOG.md", "README.md", "deploy/demo/README.md"];
-const DOC_DIRS: [&str; 5] =
-    ["docs", "docs/tutorials", "docs/how-to", "docs/concepts", "docs/reference"];
+const DOC_FILES: [&str; 5] =
+    ["ARCHITECTURE.md", "CHANGELOG.md", "README.md", "SECURITY.md", "deploy/demo/README.md"];
 /// Generated from the command definitions. Its usage lines are not commands.
 const CLI_REFERENCE: &str = "docs/reference/swarmctl.md";
 const COMMAND_PREFIX: &str = "swarmctl ";
@@ -48,9 +47,16 @@ fn doc_paths() -> Vec<PathBuf> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).unwrap();
     let mut paths = DOC_FILES.map(|name| root.join(name)).to_vec();
 
-    for dir in DOC_DIRS {
-        let entries = std::fs::read_dir(root.join(dir)).unwrap();
-        paths.extend(entries.map(|entry| entry.unwrap().path()));
+    let mut dirs = vec![root.join("docs")];
+    while let Some(dir) = dirs.pop() {
+        for entry in std::fs::read_dir(dir).unwrap() {
+            let path = entry.unwrap().path();
+            if path.is_dir() {
+                dirs.push(path);
+            } else {
+                paths.push(path);
+            }
+        }
     }
 
     paths.retain(|path| path.extension().is_some_and(|extension| extension == "md"));

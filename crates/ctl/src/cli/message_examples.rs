@@ -7,6 +7,11 @@ use clap::Command;
 
 use crate::Cli;
 
+/// Words that stand for a subcommand. Any other placeholder stands for an object, so that
+/// `volume backup {name}` is reported for its missing `create`.
+const COMMAND_PLACEHOLDERS: [&str; 6] =
+    ["…", "COMMAND", "{command}", "{noun}", "{short}", "{verb}"];
+
 fn collect_sources(dir: &Path, paths: &mut Vec<PathBuf>) {
     for entry in std::fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
@@ -32,28 +37,38 @@ fn quoted_commands(source: &str) -> Vec<Vec<&str>> {
     commands
 }
 
-/// Returns whether the subcommands in `args` exist, and the flag that directly follows them.
-/// Placeholders such as `COMMAND` and `{noun}` end the check.
+/// Returns whether the subcommands and the long flags in `args` exist.
 fn exists(command: &Command, args: &[&str]) -> bool {
     let Some((word, rest)) = args.split_first() else { return true };
-    if !word.chars().all(|c| c.is_ascii_lowercase() || c == '-') {
-        return true;
+
+    // An optional flag can follow the name directly, as in `restore{flag}`.
+    let name = word.split_once('{').map_or(*word, |(name, _)| name);
+    if let Some(subcommand) = command.find_subcommand(name) {
+        return exists(subcommand, rest);
+    }
+    if command.is_subcommand_required_set() && !word.starts_with('-') {
+        return COMMAND_PLACEHOLDERS.contains(word);
     }
 
-    if let Some(flag) = word.strip_prefix("--").filter(|flag| !flag.is_empty()) {
-        return command.get_arguments().any(|arg| arg.get_long() == Some(flag));
-    }
-    match command.find_subcommand(word) {
-        Some(subcommand) => exists(subcommand, rest),
-        None => word.starts_with('-') || !command.is_subcommand_required_set(),
-    }
+    let mut flags = args.iter().copied().filter_map(long_flag);
+    flags.all(|flag| command.get_arguments().any(|arg| arg.get_long() == Some(flag)))
+}
+
+/// Returns the name in `--name` or `--name=value`, unless the name has a placeholder.
+fn long_flag(word: &str) -> Option<&str> {
+    let name = word.strip_prefix("--")?.split('=').next()?;
+    let is_literal = name.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-');
+    (is_literal && !name.is_empty()).then_some(name)
 }
 
 #[test]
 fn commands_in_messages_exist() {
     let mut root = Cli::definition();
     root.build();
-    assert!(!exists(&root, &["volume", "copies"]) && !exists(&root, &["update", "--autolock"]));
+    for invalid in ["volume copies", "update --autolock", "volume backup {name}", "ps -a --every"] {
+        let args: Vec<&str> = invalid.split(' ').collect();
+        assert!(!exists(&root, &args), "{invalid}");
+    }
 
     let mut paths = Vec::new();
     collect_sources(Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap(), &mut paths);
