@@ -109,10 +109,13 @@ const TOP_LEVEL_KEYS: &[Key] = &[
         "volumes.*.name",
         "use a template such as `data{{.Task.SlotSuffix}}` for one volume per replica",
     ),
-    supported_with_note("volumes.*.driver", "local only"),
+    supported_with_note(
+        "volumes.*.driver",
+        "`local`, or a [volume plugin](how-to/volume-plugins.md)",
+    ),
     supported_with_note(
         "volumes.*.driver_opts",
-        "`type`, `o` and `device`; mounted on each node that runs a task using the volume",
+        "a plugin's options, or `type`, `o` and `device`; mounted on each node that runs a task using the volume",
     ),
     supported("volumes.*.external"),
     supported_with_note(
