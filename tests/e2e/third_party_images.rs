@@ -105,8 +105,11 @@ fn registry_outage_does_not_change_a_running_service() {
         format!("{docker} service update -d --image {image} shop_app"),
         format!("{docker} stack deploy -d -c compose.yaml shop"),
     ] {
-        let output = run(&command);
-        assert!(output.contains("the deployed one is kept"), "{command}: {output}");
+        let output = run(&format!("! {command}"));
+        assert!(output.contains("--resolve-image changed"), "{command}: {output}");
         assert_eq!(run(inspect), deployed, "{command}");
     }
+    run(&format!("{docker} stack deploy -d --resolve-image changed -c compose.yaml shop"));
+    // Docker's CLI keeps the digest, but not the platforms.
+    assert_eq!(run(inspect).split(' ').next(), Some(pinned));
 }

@@ -155,12 +155,6 @@ impl Lookup {
         }
     }
 
-    /// Returns the warning for a service that keeps its image, or `None` if the result is current.
-    pub fn kept_image_warning(&self, name: &str) -> Option<String> {
-        let (Self::Stale { cause, .. } | Self::Failed { cause }) = self else { return None };
-        Some(format!("image {name} could not be looked up, so the deployed one is kept: {cause}"))
-    }
-
     /// Returns the warning for a service that gets this result, if it is stale.
     pub fn stale_image_warning(&self, name: &str) -> Option<String> {
         let Self::Stale { cause, .. } = self else { return None };

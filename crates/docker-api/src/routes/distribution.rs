@@ -14,6 +14,9 @@ use crate::error::{Error, Result};
 use crate::registry_auth;
 use crate::route::Path;
 
+const OUTDATED_IMAGE_REMEDY: &str = "try again, or keep the current image by adding \
+    --resolve-image changed to stack deploy, or by omitting --image from service update";
+
 /// `GET /distribution/{name}/json`
 pub async fn inspect(
     State(api): State<Api>,
@@ -48,33 +51,36 @@ pub async fn inspect(
 
 /// Restores the digest and platforms of the `stored` spec if `spec` names the same tag, unless
 /// that tag is known to have moved. Docker's client sends the bare tag if its lookup has failed,
-/// which would replace all tasks. Returns a warning if the digest has been restored.
+/// which would replace all tasks. Returns a warning if the digest has been restored, and fails if
+/// the registry cannot tell whether the tag has moved.
 pub async fn keep_deployed_digest(
     api: &Api,
     spec: &mut ServiceSpec,
     stored: &ServiceSpec,
     auth: Option<RegistryAuth>,
-) -> Option<String> {
-    let current = PinnedImage::from_spec(stored)?;
-    let reference = spec.container()?.image.clone();
+) -> Result<Option<String>> {
+    let Some(current) = PinnedImage::from_spec(stored) else { return Ok(None) };
+    let reference = spec.container().map(|container| container.image.clone()).unwrap_or_default();
     if reference.contains('@') || !current.reference.contains('@') || !current.is_pin_of(&reference)
     {
-        return None;
+        return Ok(None);
     }
 
     let request = ResolveImageRequest { reference: reference.clone(), auth, local_only: false };
     let resolved = api.client().images().resolve_image(request).await;
     let lookup = Lookup::from_result(resolved.map(|response| response.into_inner()));
-    let warning = match &lookup {
-        // A registry that fails intermittently may have answered this lookup but not the client's.
-        Lookup::Current(found) if pinned_digest(found) == pinned_digest(&current) => {
-            format!("image {reference} is unchanged, so the deployed digest is kept")
-        }
-        _ => lookup.kept_image_warning(&reference)?,
-    };
+    let is_deployed = true;
+    lookup.require_current(&reference, is_deployed).map_err(|error| {
+        let message = format!("{error}: {OUTDATED_IMAGE_REMEDY}");
+        Error::new(StatusCode::SERVICE_UNAVAILABLE, message)
+    })?;
 
+    // A registry that fails intermittently may have answered this lookup but not the client's.
+    if lookup.into_image().is_none_or(|found| pinned_digest(&found) != pinned_digest(&current)) {
+        return Ok(None);
+    }
     current.apply_to_declared(spec);
-    Some(warning)
+    Ok(Some(format!("image {reference} is unchanged, so the deployed digest is kept")))
 }
 
 fn pinned_digest(image: &PinnedImage) -> Option<&str> {

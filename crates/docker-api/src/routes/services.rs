@@ -247,7 +247,7 @@ pub async fn update(
 
         let (mut spec, submitted_values) = submitted::convert(spec)?;
         let auth = registry_auth::for_image(&headers, image(&spec))?;
-        image_warning = keep_deployed_digest(&api, &mut spec, &stored, auth.clone()).await;
+        image_warning = keep_deployed_digest(&api, &mut spec, &stored, auth.clone()).await?;
         request.registry_auth = auth;
         request.spec = Some(spec);
         request.submitted_values = submitted_values;
