@@ -172,11 +172,14 @@ pub async fn look_up(
     let request = ResolveImageRequest { reference: image.to_owned(), auth, local_only: false };
 
     match client.images().resolve_image(request).await.map(tonic::Response::into_inner) {
-        Err(status) if ErrorReason::from_status(&status) == ErrorReason::ImageDenied => {
-            Err(CallError::Rejected(status))
-        }
+        Err(status) if is_denied(&status) => Err(CallError::Rejected(status)),
         result => Ok(Lookup::from_result(result)),
     }
+}
+
+/// Returns whether the cluster, and not the registry, has denied a lookup.
+fn is_denied(status: &tonic::Status) -> bool {
+    matches!(ErrorReason::from_status(status), ErrorReason::ImageDenied | ErrorReason::RoleDenied)
 }
 
 /// Returns whether `service`, whose image is `current`, would stay on an earlier image if its tag has
@@ -238,6 +241,13 @@ mod tests {
                 [false, true].map(|is_deployed| lookup.require_current(name, is_deployed).is_ok());
             assert_eq!(is_accepted, expected, "{lookup:?}");
         }
+    }
+
+    #[test]
+    fn denial_by_role_is_no_failure_of_the_registry() {
+        let by_role = ErrorReason::RoleDenied.status(tonic::Code::PermissionDenied, "viewer", "");
+        assert!(is_denied(&by_role));
+        assert!(!is_denied(&tonic::Status::permission_denied("login failed")));
     }
 
     #[test]

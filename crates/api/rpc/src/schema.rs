@@ -4,7 +4,9 @@
 use prost::Message;
 use prost_types::{DescriptorProto, FileDescriptorSet};
 use swarm_api::{ApiClient, ClientRole};
-use tonic::Status;
+use tonic::{Code, Status};
+
+use crate::ErrorReason;
 
 const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
 
@@ -83,7 +85,8 @@ impl RequiredRole {
             client.name,
             role.as_str()
         );
-        Err(Status::permission_denied(message))
+        let no_cause = "";
+        Err(ErrorReason::RoleDenied.status(Code::PermissionDenied, message, no_cause))
     }
 }
 
