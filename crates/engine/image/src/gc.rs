@@ -8,13 +8,16 @@ use swarm_reference::{ImageRef, strip_tag};
 use super::catalog::{ImageRecord, Records};
 use super::contents::LayerCounter;
 use super::error::{IoContext, Result};
-use super::{Force, ImageStore};
+use super::{Force, ImageStore, Inner};
 
 /// Number of newer images of its repository that make an untagged image superseded. With fewer, a
 /// deployment that has built the image may not have created its services yet.
 const NEWER_IMAGES: usize = 3;
+/// The same for a build with a tag. A pipeline that tags each build passes this number, and a few
+/// variants of one image do not.
+const NEWER_IMAGES_OF_TAGGED_BUILD: usize = 10;
 
-/// Image that is untagged, or that was transferred to or from a registry or another node.
+/// Image that is untagged, an old build, or was transferred to or from a registry or another node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GcCandidate {
     /// Manifest digest.
@@ -40,25 +43,13 @@ impl ImageStore {
         .await
     }
 
-    /// Returns all candidates, newest first, including images in use. Excludes tagged images that
-    /// were built, loaded or imported locally, because they may have no other copy.
+    /// Returns all candidates, newest first, including images in use.
     pub async fn gc_candidates(&self) -> Result<Vec<GcCandidate>> {
         self.with_inner(|inner| {
             let records = inner.catalog.records();
-            let mut newer_images: HashMap<&str, usize> = HashMap::new();
             let mut candidates = Vec::new();
 
-            for record in records.images.iter().rev() {
-                let mut is_superseded = false;
-                for repository in record.repositories() {
-                    let count = newer_images.entry(repository).or_default();
-                    is_superseded |= record.tags.is_empty() && *count >= NEWER_IMAGES;
-                    *count += 1;
-                }
-                if !records.is_collectable(record) {
-                    continue;
-                }
-
+            for (record, newer_images) in inner.collectable(&records) {
                 let metadata = std::fs::metadata(inner.blobs.path(&record.digest)?);
                 let stored_at = metadata.and_then(|metadata| metadata.modified());
                 candidates.push(GcCandidate {
@@ -66,7 +57,7 @@ impl ImageStore {
                     id: record.id.clone(),
                     stored_at: stored_at.unwrap_or_else(|_| SystemTime::now()),
                     was_pulled: !record.pulled_from.is_empty(),
-                    is_superseded,
+                    is_superseded: record.tags.is_empty() && newer_images >= NEWER_IMAGES,
                 });
             }
             Ok(candidates)
@@ -102,11 +93,9 @@ impl ImageStore {
             let in_use = in_use();
 
             // A build may have tagged an image, or a container may use it, since it was selected.
-            let selected = records.images.iter().filter(|record| {
-                digests.contains(&record.digest)
-                    && records.is_collectable(record)
-                    && !in_use.contains(&record.id)
-            });
+            let selected = inner.collectable(&records).into_iter().map(|(record, _)| record);
+            let selected = selected
+                .filter(|record| digests.contains(&record.digest) && !in_use.contains(&record.id));
             let names: Vec<_> =
                 selected.map(|record| (record.digest.clone(), Force::Yes)).collect();
             Ok(inner.remove(&names, &HashMap::new())?.iter().flatten().count())
@@ -155,7 +144,40 @@ impl ImageStore {
     }
 }
 
+impl Inner {
+    /// Returns the images that can be fetched or built again, newest first, each with the number of
+    /// newer images in its repository.
+    fn collectable<'a>(&self, records: &'a Records) -> Vec<(&'a ImageRecord, usize)> {
+        let mut counts: HashMap<&str, usize> = HashMap::new();
+        let mut collectable = Vec::new();
+
+        for record in records.images.iter().rev() {
+            let mut newer_images = 0;
+            for repository in record.repositories() {
+                let count = counts.entry(repository).or_default();
+                newer_images = newer_images.max(*count);
+                *count += 1;
+            }
+
+            // A second tag, such as `stable`, shows that someone wants to keep a build.
+            let is_old_build = newer_images >= NEWER_IMAGES_OF_TAGGED_BUILD
+                && record.tags.len() == 1
+                && record.repositories().len() == 1
+                && self.contents(record).is_ok_and(|contents| contents.is_build);
+            if !records.is_held(record) && (is_old_build || record.has_only_registry_tags()) {
+                collectable.push((record, newer_images));
+            }
+        }
+        collectable
+    }
+}
+
 impl ImageRecord {
+    /// Returns whether the image is untagged, or every tag can be fetched again.
+    fn has_only_registry_tags(&self) -> bool {
+        self.tags.iter().all(|tag| self.is_in_registry(tag))
+    }
+
     /// Pulls and pushes record a digest reference for the repository, but so does a copy from
     /// another node.
     fn is_in_registry(&self, tag: &str) -> bool {
@@ -171,14 +193,10 @@ impl ImageRecord {
 }
 
 impl Records {
-    /// Returns whether the image is untagged or every tag can be fetched again.
-    /// Manifest lists are never collectable, because they receive a digest reference even if they
-    /// were only created locally. The copy of another node's build may be the last one.
-    fn is_collectable(&self, record: &ImageRecord) -> bool {
-        let is_manifest_list = record.tags.iter().any(|tag| self.lists.contains_key(tag));
-        !is_manifest_list
-            && !self.is_spare(record)
-            && record.tags.iter().all(|tag| record.is_in_registry(tag))
+    /// Returns whether the image is in a manifest list, which receives a digest reference even if it
+    /// was only created locally, or is the copy of another node's build, which may be the last one.
+    fn is_held(&self, record: &ImageRecord) -> bool {
+        record.tags.iter().any(|tag| self.lists.contains_key(tag)) || self.is_spare(record)
     }
 }
 
@@ -201,7 +219,7 @@ mod tests {
                 digests: names(digests),
                 ..ImageRecord::default()
             };
-            assert_eq!(Records::default().is_collectable(&record), is_collectable, "{tags}");
+            assert_eq!(record.has_only_registry_tags(), is_collectable, "{tags}");
         }
     }
 }

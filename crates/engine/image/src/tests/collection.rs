@@ -120,6 +120,29 @@ async fn superseded_images_are_collected_unless_they_are_used_or_spare_copies() 
 
 #[tokio::test]
 #[ignore = "needs root"]
+async fn old_builds_of_a_pipeline_that_tags_each_one_are_collected() {
+    let (_dir, store) = temp_store().await;
+    let loaded = add_layer(&store, &[], 100).await;
+    store.assemble(NewImage::named("web:loaded"), loaded, vec![History::default()]).await.unwrap();
+    build(&store, "other:1", 101).await;
+    let mut images = Vec::new();
+    for byte in 0..12 {
+        images.push(build(&store, &format!("web:{byte}"), byte).await);
+    }
+    store.tag("web:0", "web:stable").await.unwrap();
+
+    let candidates = store.gc_candidates().await.unwrap();
+    let [candidate] = &candidates[..] else { panic!("expected one: {candidates:?}") };
+    assert_eq!(candidate.digest, images[1].digest);
+    assert!(!candidate.is_superseded, "a tag must stay until the disk is nearly full");
+
+    let digests = images.iter().map(|image| image.digest.clone()).collect();
+    assert_eq!(store.collect(digests, HashSet::new).await.unwrap(), 1);
+    assert!(!store.has_image("web:1") && store.has_image("web:0"));
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
 async fn idle_layers_are_removed_and_can_be_unpacked_again() {
     let (dir, store) = temp_store().await;
     let idle = build(&store, "web", 1).await;
