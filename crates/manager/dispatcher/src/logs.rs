@@ -8,6 +8,7 @@
 mod broker;
 mod deleted_tasks;
 mod listener;
+mod removed_nodes;
 mod subscription;
 #[cfg(test)]
 mod tests;

@@ -10,6 +10,7 @@ use swarm_access::error::ApiError;
 use swarm_api::id::Id;
 use swarm_api::time::{from_nanos, to_nanos};
 use swarm_api::{Node, Service, Task, id, sanitize};
+use swarm_controller::clock::Clock;
 use swarm_raft_store::{ResolveError, Store, View};
 use swarm_rpc::{
     LogOptions, LogSelector, PublishLogsMessage, SubscribeLogsMessage, SubscribeLogsRequest,
@@ -22,6 +23,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
 use super::listener::Listeners;
+use super::removed_nodes;
 use super::subscription::Subscription;
 
 /// Number of batches buffered per subscriber. Each batch is up to 1 MiB and is held in memory while
@@ -88,6 +90,9 @@ impl Broker {
         check_selector(commits.view(), &selector, options.access_log)?;
         let selector = resolve_selector(commits.view(), &selector)?;
 
+        let now = Clock::system().now();
+        let notices = removed_nodes::notices(commits.view(), &selector, &options, now);
+
         let (sink, messages) = mpsc::channel(BUFFERED_BATCHES);
         let subscription_id = id::random_id();
         let wakeup = Arc::new(Notify::new());
@@ -108,7 +113,7 @@ impl Broker {
         // The task is spawned within the budget of the subscriber's request, which pays for its
         // work after each commit. When the leader's term ends, the task is aborted, so that
         // shutdown does not wait for a throttled subscriber.
-        let task = AbortOnDropHandle::new(swarm_budget::spawn(driver.run()));
+        let task = AbortOnDropHandle::new(swarm_budget::spawn(driver.run(notices)));
         self.tasks.spawn(self.cancel.clone().run_until_cancelled_owned(task));
         Ok(messages)
     }
@@ -272,11 +277,13 @@ struct SubscriptionDriver {
 }
 
 impl SubscriptionDriver {
-    async fn run(mut self) {
+    /// `notices` are about missing logs of earlier tasks, and go into the first message.
+    async fn run(mut self, mut notices: Vec<String>) {
         let mut view = self.commits.view().clone();
         let mut should_discover = true;
         loop {
-            let Some((errors, finished)) = self.step(&view, should_discover) else { return };
+            let Some((mut errors, finished)) = self.step(&view, should_discover) else { return };
+            errors.archive_errors.append(&mut notices);
             if errors != SubscribeLogsMessage::default() && self.sink.send(errors).await.is_err() {
                 return;
             }

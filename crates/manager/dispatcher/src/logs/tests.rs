@@ -322,6 +322,31 @@ async fn worker_outside_the_constraints_neither_sees_a_search_nor_adds_lines() {
 }
 
 #[tokio::test]
+async fn names_the_nodes_that_were_removed_during_the_requested_period() {
+    let (store, _broker) = setup().await;
+    let day = |number: u64| UnixTime::EPOCH + std::time::Duration::from_hours(24 * number);
+    let removed = |hostname: &str, number| swarm_api::RemovedNode {
+        hostname: hostname.into(),
+        removed_at: Some(day(number).into()),
+        ..Default::default()
+    };
+    let removed_nodes = vec![removed("early", 2), removed("late", 9)];
+    let annotations = Some(Annotations { name: "default".into(), ..Annotations::default() });
+    let spec = Some(swarm_api::ClusterSpec { annotations, ..Default::default() });
+    let cluster = swarm_api::Cluster { id: "c1".into(), spec, removed_nodes, ..Default::default() };
+    store.transact(UnixTime::EPOCH, |tx| tx.create(cluster.clone())).await.unwrap();
+
+    let selector = LogSelector { service_ids: vec!["s1".into()], task_ids: Vec::new() };
+    for (since, tail, expected) in [(None, -1, 1), (Some(1), 5, 2), (Some(10), -1, 0), (None, 5, 0)]
+    {
+        let since = since.map(|number| day(number).into());
+        let options = LogOptions { since, tail, include_deleted: true, ..LogOptions::default() };
+        let notices = super::removed_nodes::notices(&store.view(), &selector, &options, day(10));
+        assert_eq!(notices.len(), expected, "{options:?}: {notices:?}");
+    }
+}
+
+#[tokio::test]
 async fn rejects_reversed_time_range() {
     let (_store, broker) = setup().await;
     let selector = LogSelector { service_ids: vec!["web".into()], task_ids: Vec::new() };

@@ -48,6 +48,7 @@ pub fn revoke_certificate(
         revoked_until,
         hostname: node.hostname().to_owned(),
         join_hostname: node.join_hostname.clone(),
+        removed_at: Some(now.into()),
     });
     Ok(tx.update(cluster)?)
 }
