@@ -27,7 +27,7 @@ for applet in sh cat find mv rm sed; do ln -s busybox "$root/bin/$applet"; done
 base_etc "$root"
 echo 'postgres:x:999:999::/data:/bin/sh' >>"$root/etc/passwd"
 
-for binary in postgres initdb psql pg_amcheck pg_basebackup pg_isready pgbench; do
+for binary in postgres initdb psql pg_amcheck pg_basebackup pg_dump pg_isready pg_restore pgbench; do
     copy_binary / "${bin_dir#/}/$binary" "$root"
 done
 libraries=${bin_dir%/bin}/lib

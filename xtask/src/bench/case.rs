@@ -136,6 +136,13 @@ const CASES: &[Case] = &[
         Program::example(LAB_PACKAGE, "backup_downtime"),
     ),
     program(
+        "node/snapshots",
+        "A snapshot's pause of PostgreSQL, and a clone against pg_dump: MEGABYTES",
+        Program::example(LAB_PACKAGE, "snapshots")
+            .with_sizes(&["100"], &["2000"])
+            .with_tools(&["mkfs.xfs", "postgresql"]),
+    ),
+    program(
         "node/log-forwarding",
         "50,000 lines per second to a syslog receiver",
         Program::example(LAB_PACKAGE, "logs"),
