@@ -76,6 +76,11 @@ impl<'a> Transition<'a> {
     }
 
     /// Applies the profile to this process and the children that it forks afterwards.
+    ///
+    /// Must be called before the process enters a user namespace. With Ubuntu's
+    /// `kernel.apparmor_restrict_unprivileged_unconfined`, the kernel would stack the profile on
+    /// `unconfined`, and no `peer=` rule matches that label. See `aa_change_profile` in
+    /// <https://github.com/torvalds/linux/blob/v6.12/security/apparmor/domain.c>.
     pub fn apply(mut self) -> Result<(), OperationError> {
         let profile = self.profile;
         let request = format!("{} {profile}", self.command);

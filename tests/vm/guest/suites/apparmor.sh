@@ -23,6 +23,11 @@ doctor_is_silent() {
 mkdir -p /tmp/apparmor/context
 cd /tmp/apparmor || exit
 
+# Ubuntu's setting, which older kernels lack. It changes the label of a process that selects its
+# profile inside a user namespace.
+restriction=/proc/sys/kernel/apparmor_restrict_unprivileged_unconfined
+[ ! -e $restriction ] || echo 1 >$restriction
+
 # A host with AppArmor but without its parser still runs containers, and says what they lack.
 mv /sbin/apparmor_parser parser
 start_daemon $UNIT

@@ -309,12 +309,10 @@ fn join_container(
         }
     }
 
-    let apparmor = match (privileges, &plan.apparmor) {
-        (Privileges::Container, Some(profile)) => Some(Transition::prepare(profile)?),
-        _ => None,
-    };
+    if let (Privileges::Container, Some(profile)) = (privileges, &plan.apparmor) {
+        Transition::prepare(profile)?.apply()?;
+    }
     join_namespaces(&plan, target.init_pid)?;
-    apparmor.map(Transition::apply).transpose()?;
 
     renumber_descriptors(fds).context("failed to renumber file descriptors")?;
     Ok((plan, confinement))
