@@ -2,6 +2,7 @@
 
 mod apparmor;
 mod lost_writes;
+mod memory_controller;
 #[cfg(test)]
 mod reference;
 
@@ -11,12 +12,14 @@ use std::time::SystemTime;
 use swarm_agent::doctor::HostChecks;
 use swarm_api::time::UnixTime;
 use swarm_controller::FailingJobs;
+use swarm_engine::cgroup::supports_memory_limit;
 use swarm_log_forwarder::problems::LogDelivery;
 use swarm_problem::{Check, Checks, Depth, Kind, Report};
 use swarm_standalone::problems::FailedStarts;
 
 use self::apparmor::DefaultProfile;
 use self::lost_writes::LostWrites;
+use self::memory_controller::MemoryController;
 use crate::config::problems::ConfigFile;
 use crate::host::Host;
 use crate::remote_access::RemotePorts;
@@ -33,6 +36,7 @@ pub fn host_checks() -> Checks<Arc<Host>> {
     checks.add(Component { check: RemotePorts, select: |host| Some(host.unbound_ports.clone()) });
     checks.add(Component { check: DefaultProfile, select: |host| Some(host.engine.clone()) });
     checks.add(Component { check: LostWrites, select: |host| Some(host.state_dir.raft_dir()) });
+    checks.add(Component { check: MemoryController, select: |_| Some(supports_memory_limit()) });
     checks.add_probe(ConfigFile);
     checks
 }

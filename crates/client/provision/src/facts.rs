@@ -28,6 +28,7 @@ pub struct Facts {
     /// Seconds by which the host's clock is ahead of the local clock.
     pub clock_offset: i64,
     pub has_cgroups: bool,
+    pub lacks_memory_controller: bool,
     pub has_libseccomp: bool,
     pub has_systemd: bool,
     pub has_dpkg: bool,
@@ -78,6 +79,7 @@ impl Facts {
             free_state_space: properties.number("free_state_kib")?.saturating_mul(1024),
             clock_offset: host_time.saturating_sub(local_time),
             has_cgroups: properties.contains("cgroups"),
+            lacks_memory_controller: properties.contains("no_memory_controller"),
             glibc: properties.text("glibc").to_owned(),
             has_libseccomp: properties.contains("libseccomp"),
             has_systemd: properties.contains("systemd"),

@@ -23,6 +23,8 @@ const LOCK_TIMEOUT: &str = "300";
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Event<'a> {
     Inspecting,
+    /// The host can become a node, but its kernel cannot limit memory.
+    NoMemoryController,
     /// Another installation is running on the host.
     WaitingForLock,
     /// `sent` of `size` bytes have arrived. Reported at the start and after each chunk.
@@ -154,6 +156,9 @@ impl Host {
         let problems = preflight::find_problems(facts, ports, required_space);
         if !problems.is_empty() {
             return Err(ProvisionError::Preflight(problems));
+        }
+        if facts.lacks_memory_controller {
+            report(Event::NoMemoryController);
         }
 
         self.begin().await?;

@@ -55,6 +55,10 @@ impl Status<'_> {
     pub fn report(&self, event: Event<'_>) {
         match event {
             Event::Inspecting => self.set("checking the host"),
+            Event::NoMemoryController => self.print(
+                "memory limits have no effect until you add cgroup_enable=memory to the kernel \
+                 command line and reboot",
+            ),
             Event::WaitingForLock => self.set("waiting for another installation to finish"),
             Event::Uploading { package, sent, size } => self.show_upload(package, sent, size),
             Event::Installing => self.set("installing the package"),

@@ -54,6 +54,10 @@ const TASKS_FILE: &str = "tasks";
 /// Writing this PID to [`PROCS_FILE`] or [`TASKS_FILE`] moves the writer itself.
 const CALLER_PID: &str = "0";
 
+/// Remedy for a host without the memory controller.
+pub const ENABLE_MEMORY_CONTROLLER: &str = "add cgroup_enable=memory to the node's kernel command \
+    line (/boot/firmware/cmdline.txt on Raspberry Pi OS), and reboot";
+
 /// Returns whether the host uses only cgroup v2. Hybrid hosts are treated as v1.
 pub fn is_unified() -> bool {
     Path::new(ROOT).join("cgroup.controllers").exists()
@@ -93,16 +97,27 @@ pub fn supports_device_limits() -> bool {
     is_unified() || Path::new(ROOT).join("devices").is_dir()
 }
 
+/// Returns whether the host supports memory limits. Raspberry Pi OS boots without the controller:
+/// <https://github.com/raspberrypi/linux/issues/6980>.
+pub fn supports_memory_limit() -> bool {
+    has_controller(Path::new(ROOT), "memory")
+}
+
+/// Returns whether the cgroup v2 hierarchy at `root`, or a v1 hierarchy below it, has a controller.
+fn has_controller(root: &Path, name: &str) -> bool {
+    match fs::read_to_string(root.join("cgroup.controllers")) {
+        Ok(controllers) => controllers.split_whitespace().any(|available| available == name),
+        Err(_) => root.join(name).is_dir(),
+    }
+}
+
 /// Returns whether the host supports swap limits.
 pub fn supports_swap_limit(cgroup: &str) -> bool {
     if is_unified() {
         return has_control_file(cgroup, "memory.swap.max");
     }
 
-    // On a host without a memory hierarchy, setting any memory limit fails later with its own
-    // error. Report support in that case, so that the problem is not attributed to swap.
-    let memory = Path::new(ROOT).join("memory");
-    !memory.is_dir() || memory.join("memory.memsw.limit_in_bytes").exists()
+    Path::new(ROOT).join("memory/memory.memsw.limit_in_bytes").exists()
 }
 
 /// Returns whether the host supports per-container swappiness, which cgroup v2 does not provide.
@@ -118,9 +133,7 @@ pub fn supports_oom_kill_disable() -> bool {
 /// Returns whether the host supports block I/O weights.
 pub fn supports_io_weight() -> bool {
     if is_unified() {
-        let controllers = fs::read_to_string(Path::new(ROOT).join("cgroup.controllers"));
-        return controllers
-            .is_ok_and(|controllers| controllers.split_whitespace().any(|name| name == "io"));
+        return has_controller(Path::new(ROOT), "io");
     }
 
     let blkio = Path::new(ROOT).join("blkio");
@@ -345,6 +358,20 @@ mod tests {
         let v2 = "low 0\nhigh 0\nmax 12\noom 1\noom_kill 1\noom_group_kill 0\n";
         assert_eq!(parse_oom_kills(v1), Some(3));
         assert_eq!(parse_oom_kills(v2), Some(1));
+    }
+
+    #[test]
+    fn detects_a_disabled_controller_on_v1_and_v2() {
+        let dir = tempfile::tempdir().unwrap();
+        let root = dir.path();
+        assert!(!has_controller(root, "memory"));
+        fs::create_dir(root.join("memory")).unwrap();
+        assert!(has_controller(root, "memory"));
+
+        // On cgroup v2, that directory is an ordinary cgroup.
+        fs::write(root.join("cgroup.controllers"), "cpuset cpu io pids\n").unwrap();
+        assert!(!has_controller(root, "memory"));
+        assert!(has_controller(root, "pids"));
     }
 
     #[test]

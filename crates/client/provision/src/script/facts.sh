@@ -36,6 +36,9 @@ facts() {
     if [ -f /sys/fs/cgroup/cgroup.controllers ] || [ -f /sys/fs/cgroup/devices/cgroup.procs ]; then
         echo cgroups=
     fi
+    if ! grep -qsw memory /sys/fs/cgroup/cgroup.controllers && [ ! -f /sys/fs/cgroup/memory/memory.limit_in_bytes ]; then
+        echo no_memory_controller=
+    fi
     echo "glibc=$(getconf GNU_LIBC_VERSION 2>/dev/null | sed 's/^glibc //')"
     ldconfig -p 2>/dev/null | grep -q 'libseccomp\.so\.2' && echo libseccomp=
     has_systemd && echo systemd=

@@ -22,6 +22,12 @@ pub fn validate_for_host(api: &Api, limits: &mut Resources) -> Result<Vec<String
     validate_memory_nodes(limits)?;
 
     let mut warnings = block_io::discard_unsupported(&mut limits.block_io);
+    if limits.memory.or(limits.memory_reservation).is_some() && !cgroup::supports_memory_limit() {
+        limits.memory = None;
+        limits.memory_swap = None;
+        limits.memory_reservation = None;
+        warnings.push(discarded_warning("memory limit capabilities", "Limitation"));
+    }
     if limits.swappiness.is_some() && !cgroup::supports_swappiness() {
         limits.swappiness = None;
         warnings.push(discarded_warning("memory swappiness capabilities", "Memory swappiness"));

@@ -1,7 +1,7 @@
 //! Derives the limits of a container's cgroup from its requested resources: applies the defaults
 //! and omits those that the host does not support.
 
-use super::{supports_pids_limit, supports_swap_limit, supports_swappiness};
+use super::{supports_memory_limit, supports_pids_limit, supports_swap_limit, supports_swappiness};
 use crate::profile::DEFAULT_PIDS_LIMIT;
 use crate::spec::Resources;
 
@@ -60,6 +60,9 @@ impl Limits {
         };
 
         let mut memory = memory_limits(resources);
+        if memory != MemoryLimits::default() && !supports_memory_limit() {
+            memory = MemoryLimits::default();
+        }
         if memory.limit_with_swap.is_some() && !supports_swap_limit(cgroup) {
             memory.limit_with_swap = None;
         }

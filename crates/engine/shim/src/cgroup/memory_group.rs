@@ -13,7 +13,7 @@ use super::limits::{Limits, UNLIMITED};
 use super::path::{self, CONTAINER_PARENT};
 use super::scope::{self, Slice};
 use super::v1::Hierarchies;
-use super::{ROOT, is_unified, v2};
+use super::{ENABLE_MEMORY_CONTROLLER, ROOT, is_unified, supports_memory_limit, v2};
 use crate::spec::Resources;
 
 /// The location of a group. The kernel gives it the CPU and I/O weight of one container.
@@ -56,6 +56,12 @@ impl MemoryGroup {
     /// If the group uses more and the kernel cannot reclaim it, cgroup v2 invokes the OOM killer,
     /// whereas cgroup v1 fails with [`io::ErrorKind::ResourceBusy`].
     pub fn set_limit(&self, memory: u64, swap: Option<u64>) -> io::Result<()> {
+        // Unlike a container's own limit, this one restricts an operator, so it is never omitted.
+        if !supports_memory_limit() {
+            let message = format!("the kernel cannot limit memory: {ENABLE_MEMORY_CONTROLLER}");
+            return Err(io::Error::new(io::ErrorKind::Unsupported, message));
+        }
+
         let group = match self {
             Self::Cgroupfs(group) => group,
             // systemd would overwrite the control files of a slice.
