@@ -38,6 +38,13 @@ receive_package() {
     verify_package "$3"
 }
 
+# Arguments: the rule. The visudo of sudo-rs reads standard input only since version 0.2.11.
+check_sudo_rule() (
+    file=$(mktemp) || exit
+    trap 'rm -f "$file"' EXIT
+    echo "$1" >"$file" && visudo -c -q -f "$file"
+)
+
 # Lets the sudo user connect to the daemon without a password.
 grant_access() {
     case $SUDO_USER in
@@ -47,7 +54,7 @@ grant_access() {
     for name in swarmd docker; do
         rule="\"$SUDO_USER\" ALL=(root) NOPASSWD: $program --host unix\\:///run/swarmd/$name.sock system dial-stdio"
         grep -qsxF "$rule" "$sudo_rule" && continue
-        echo "$rule" | visudo -c -q -f - || return
+        check_sudo_rule "$rule" || return
         (umask 337 && echo "$rule" >>"$sudo_rule") || return
     done
 }
