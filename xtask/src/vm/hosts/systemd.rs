@@ -73,6 +73,12 @@ fn reload(cluster: &Cluster, server: &Server) -> Result<()> {
         ensure!(node.contains("reloaded"), "the label is missing: {node}");
         Ok(())
     })?;
+
+    let invalid = r#"cp /etc/swarmd/config.toml /tmp/config.toml
+        echo 'no-such-key = 1' >>/etc/swarmd/config.toml
+        systemctl reload swarmd || echo refused
+        cp /tmp/config.toml /etc/swarmd/config.toml"#;
+    ensure!(server.run(invalid)?.contains("refused"), "an invalid file was reloaded");
     ensure!(property(server, "MainPID")? == pid, "the daemon restarted");
     Ok(())
 }
