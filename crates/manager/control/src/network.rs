@@ -22,6 +22,8 @@ pub use ipam::{find_overlap, warnings};
 
 /// Docker's driver option key for the MTU.
 const DOCKER_MTU_OPTION: &str = "com.docker.network.driver.mtu";
+/// Docker's driver option key that selects the VXLAN IDs of an overlay network.
+const DOCKER_VXLAN_IDS_OPTION: &str = "com.docker.network.driver.overlay.vxlanid_list";
 /// Maximum IPv4 packet size in bytes, including the container's packet and all encapsulation
 /// headers.
 const MAX_PACKET_SIZE: u32 = 65_535;
@@ -50,6 +52,16 @@ pub async fn create(
 
 /// Stores a network whose spec has passed [`validate_spec`].
 pub fn create_one(tx: &mut Transaction, network: Network) -> Result<(), ApiError> {
+    // Not part of `validate_spec`, so that a stored network with this option can still be updated.
+    let spec = network.spec.as_ref();
+    if spec.is_some_and(|spec| spec.driver_opts.contains_key(DOCKER_VXLAN_IDS_OPTION)) {
+        return Err(ApiError::Invalid(format!(
+            "network {}: the cluster selects the VXLAN ID: remove the option \
+             {DOCKER_VXLAN_IDS_OPTION}",
+            network.name()
+        )));
+    }
+
     check_conflicts(tx.view(), &network)?;
     Ok(tx.create(network)?)
 }

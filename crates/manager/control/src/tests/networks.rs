@@ -187,6 +187,17 @@ async fn rejects_mtu_out_of_range() {
     }
 }
 
+#[tokio::test]
+async fn rejects_a_requested_vxlan_id() {
+    let context = test_context().await;
+    let key = "com.docker.network.driver.overlay.vxlanid_list";
+    let error = create_error(&context, |spec| {
+        spec.driver_opts.insert(key.into(), "257".into());
+    });
+    let error = error.await;
+    assert!(error.contains(&format!("remove the option {key}")), "{error}");
+}
+
 async fn update_network(
     context: &ControlContext,
     name: &str,

@@ -189,7 +189,20 @@ fn parse_driver_options(
 
     let bridge = BridgeOptions::parse(&options.request.options)?;
     check_bridge_name(&bridge, others)?;
+    check_gateway_mode(options)?;
     Ok((bridge, None))
+}
+
+/// Rejects the mode `isolated` on a network that has a link to the host, as Docker does.
+fn check_gateway_mode(options: &NetworkOptions) -> Result<()> {
+    let is_isolated = options.request.options.iter().any(|(key, value)| {
+        key.starts_with("com.docker.network.bridge.gateway_mode_") && value == "isolated"
+    });
+    if is_isolated && !options.is_internal {
+        let message = "gateway mode 'isolated' can only be used for an internal network";
+        return Err(SandboxError::Invalid(message.to_owned()));
+    }
+    Ok(())
 }
 
 /// Rejects an interface name that another network uses.
@@ -222,6 +235,17 @@ fn now_nanos() -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_an_internal_network_can_be_isolated() {
+        let mut options = NetworkOptions::default();
+        let key = "com.docker.network.bridge.gateway_mode_ipv4";
+        options.request.options.insert(key.into(), "isolated".into());
+        assert!(check_gateway_mode(&options).is_err());
+
+        options.is_internal = true;
+        check_gateway_mode(&options).unwrap();
+    }
 
     #[tokio::test]
     async fn bridge_names_are_unique() {
