@@ -5,7 +5,7 @@ use std::time::SystemTime;
 use jiff::Timestamp;
 
 use super::error::{Result, corrupt, other};
-use super::restic::{Line, Message, Restic};
+use super::restic::{Line, Message, Restic, RetryTimeout};
 use super::snapshot::{self, SHORT_ID_LEN, StoredSnapshot, Tag};
 use super::{owner, retention};
 use crate::job::{ErrorKind, Protected, Repository, Retention};
@@ -80,7 +80,7 @@ fn check_loaded_dump(id: &str, own: &[StoredSnapshot], all: &[StoredSnapshot]) -
 
 /// Runs `restic forget`, which only warns if the target does not permit a deletion.
 fn delete(repository: &Repository, args: &[&str]) -> Result<()> {
-    let mut restic = Restic::start(repository, args)?;
+    let mut restic = Restic::start_with(repository, args, RetryTimeout::Long)?;
     let mut first_warning = None;
     while let Some(line) = restic.next_line()? {
         if let Line::Text(text) = line {

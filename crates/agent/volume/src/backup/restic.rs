@@ -16,6 +16,7 @@ use swarm_confine::{Confinement, Program};
 
 pub(super) use self::output::{FileError, Line, Message};
 use self::retries::Retries;
+pub(super) use self::retries::RetryTimeout;
 use super::error::{Result, other};
 use crate::job::{ErrorKind, JobError, Repository, Storage};
 
@@ -105,10 +106,24 @@ impl Restic {
         Ok(Self {
             child,
             output: BufReader::new(reader),
-            retries: Retries::default(),
+            retries: Retries::new(RetryTimeout::Short),
             exit_message: None,
             first_text: None,
         })
+    }
+
+    /// Like [`Self::start`], with a choice of the time for which a bucket may be unavailable.
+    pub fn start_with(
+        repository: &Repository,
+        args: &[&str],
+        retry_timeout: RetryTimeout,
+    ) -> Result<Self> {
+        let mut restic = Self::start(repository, args)?;
+        // The errors of a directory, such as a full disk, do not go away by themselves.
+        if matches!(repository.storage, Storage::S3(_)) {
+            restic.retries = Retries::new(retry_timeout);
+        }
+        Ok(restic)
     }
 
     /// Returns the next line of output, or `None` at the end. Fails if the target stays unreachable.

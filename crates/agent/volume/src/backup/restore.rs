@@ -4,7 +4,7 @@ use std::fs::{self, File};
 
 use super::DATA_DIR;
 use super::error::{Result, other};
-use super::restic::{Line, Message, Restic};
+use super::restic::{Line, Message, Restic, RetryTimeout};
 use super::snapshot::{self, StoredSnapshot, Tag};
 use crate::control::Control;
 use crate::job::{ErrorKind, Event, JobError, Repository, Snapshot};
@@ -60,7 +60,7 @@ fn download(
     // restic removes each attribute that the snapshot lacks, and SELinux forbids removing its label.
     let keep_label = "--exclude-xattr=security.selinux";
     let args = ["restore", "--no-lock", "--sparse", keep_label, "--target", target, &source];
-    let mut restic = Restic::start(repository, &args)?;
+    let mut restic = Restic::start_with(repository, &args, RetryTimeout::Long)?;
     while let Some(line) = restic.next_line()? {
         match line {
             Line::Message(Message::Status { bytes_done: done_bytes, total_bytes }) => {

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use super::DATA_DIR;
 use super::error::{Result, other};
-use super::restic::{self, FileError, Line, Message, Restic};
+use super::restic::{self, FileError, Line, Message, Restic, RetryTimeout};
 use super::snapshot::{self, DRAFT_HOST, DRAFT_TIME, Tag};
 use crate::control::Control;
 use crate::copy::{self, stamp};
@@ -36,6 +36,7 @@ pub struct Upload<'a> {
     parent_id: Option<String>,
     /// Bytes that the rounds have added to the repository.
     added_bytes: u64,
+    retry_timeout: RetryTimeout,
 }
 
 /// The result of a round.
@@ -53,7 +54,15 @@ impl<'a> Upload<'a> {
     ) -> Result<Self> {
         let volume = File::open(DATA_DIR).map_err(other)?;
         let has_reliable_stamps = stamp::has_reliable_stamps(&volume).map_err(other)?;
-        Ok(Self { repository, control, volume, has_reliable_stamps, parent_id, added_bytes: 0 })
+        Ok(Self {
+            repository,
+            control,
+            volume,
+            has_reliable_stamps,
+            parent_id,
+            added_bytes: 0,
+            retry_timeout: RetryTimeout::Long,
+        })
     }
 
     /// Uploads the files while they are in use, until little remains for the final round.
@@ -77,6 +86,9 @@ impl<'a> Upload<'a> {
                 break;
             }
         }
+
+        // The tasks are stopped during the final round.
+        self.retry_timeout = RetryTimeout::Short;
         Ok(())
     }
 
@@ -108,7 +120,7 @@ impl<'a> Upload<'a> {
             _ => args.push("--force"),
         }
 
-        let mut restic = Restic::start(self.repository, &args)?;
+        let mut restic = Restic::start_with(self.repository, &args, self.retry_timeout)?;
         let mut id = None;
         let mut first_error = None;
         while let Some(line) = restic.next_line()? {

@@ -1,7 +1,8 @@
 //! Limits the time for which restic repeats a failed request.
 //!
 //! restic retries for 15 minutes, even if the bucket does not exist, and has no option for that
-//! time. A user or a stopped service would wait that long. restic reports its retries only as text:
+//! time. A user or a stopped service would wait that long, whereas a long transfer should outlast a
+//! short outage. restic reports its retries only as text:
 //! <https://github.com/restic/restic/blob/v0.18.1/cmd/restic/global.go#L653-L663>.
 
 use std::collections::HashMap;
@@ -11,28 +12,51 @@ use super::output::headline;
 use crate::backup::error::Result;
 use crate::job::{ErrorKind, JobError};
 
-/// Time after the first failure of a request from which another failure ends the job.
-const RETRY_TIME: Duration = Duration::from_secs(10);
 /// Maximum number of requests that are tracked. restic sends only a few at a time.
 const MAX_REQUESTS: usize = 1000;
 
-/// The time of the first failure of each request that restic is repeating.
-#[derive(Default)]
-pub struct Retries(HashMap<String, Instant>);
+/// Time after the first failure of a request from which another failure ends the job.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RetryTimeout {
+    /// For a target that has not responded yet, and while a service is stopped for a backup.
+    Short,
+    /// For a transfer, after the target has responded.
+    Long,
+}
+
+impl RetryTimeout {
+    fn duration(self) -> Duration {
+        match self {
+            Self::Short => Duration::from_secs(10),
+            Self::Long => Duration::from_secs(5 * 60),
+        }
+    }
+}
+
+/// The requests that restic is repeating.
+pub struct Retries {
+    retry_timeout: RetryTimeout,
+    first_failures: HashMap<String, Instant>,
+}
 
 impl Retries {
+    pub fn new(retry_timeout: RetryTimeout) -> Self {
+        Self { retry_timeout, first_failures: HashMap::new() }
+    }
+
     /// Returns whether `line` is about a retry. Fails if a request has been failing for too long.
     pub fn observe(&mut self, line: &str, now: Instant) -> Result<bool> {
         if let Some((request, _)) = line.split_once(" operation successful after ") {
-            self.0.remove(request);
+            self.first_failures.remove(request);
             return Ok(true);
         }
 
         let Some((request, rest)) = line.split_once(" returned error, retrying after ") else {
             return Ok(false);
         };
-        let first_failed_at = *self.0.entry(headline(request)).or_insert(now);
-        if now - first_failed_at < RETRY_TIME && self.0.len() < MAX_REQUESTS {
+        let first_failed_at = *self.first_failures.entry(headline(request)).or_insert(now);
+        let is_recent = now - first_failed_at < self.retry_timeout.duration();
+        if is_recent && self.first_failures.len() < MAX_REQUESTS {
             return Ok(true);
         }
 
@@ -51,14 +75,26 @@ mod tests {
     #[test]
     fn only_a_lasting_failure_ends_the_job() {
         let start = Instant::now();
-        let mut retries = Retries::default();
+        let retry_time = RetryTimeout::Short.duration();
+        let mut retries = Retries::new(RetryTimeout::Short);
 
         assert_eq!(retries.observe(FAILURE, start), Ok(true));
         let success = "List(lock) operation successful after 1 retries";
         assert_eq!(retries.observe(success, start), Ok(true));
-        assert_eq!(retries.observe(FAILURE, start + RETRY_TIME), Ok(true));
+        assert_eq!(retries.observe(FAILURE, start + retry_time), Ok(true));
 
-        let error = retries.observe(FAILURE, start + 2 * RETRY_TIME).unwrap_err();
+        let error = retries.observe(FAILURE, start + 2 * retry_time).unwrap_err();
         assert_eq!(error.message, "failed to access the backup target: connection refused");
+    }
+
+    #[test]
+    fn transfer_outlasts_a_short_outage() {
+        let start = Instant::now();
+        let mut retries = Retries::new(RetryTimeout::Long);
+
+        for seconds in [0, 30, 240] {
+            assert_eq!(retries.observe(FAILURE, start + Duration::from_secs(seconds)), Ok(true));
+        }
+        assert!(retries.observe(FAILURE, start + Duration::from_secs(300)).is_err());
     }
 }
