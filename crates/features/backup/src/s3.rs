@@ -1,47 +1,68 @@
-//! The S3 requests that restic does not make for us: [ListObjectsV2] and [GetBucketVersioning], with
-//! [Signature Version 4].
+//! The S3 requests that restic does not make for us: [ListObjectsV2] and [GetBucketVersioning]. A
+//! bucket is addressed as by [restic's client], so that both accept the same targets.
+//!
+//! `rusty-s3` signs the requests. Its XML parser is not used, because it requires Amazon's namespace,
+//! which Google Cloud Storage does not send.
 //!
 //! [GetBucketVersioning]: https://docs.aws.amazon.com/AmazonS3/latest/API/API_GetBucketVersioning.html
 //! [ListObjectsV2]: https://docs.aws.amazon.com/AmazonS3/latest/API/API_ListObjectsV2.html
-//! [Signature Version 4]: https://docs.aws.amazon.com/AmazonS3/latest/API/sig-v4-header-based-auth.html
+//! [restic's client]: https://github.com/minio/minio-go/blob/master/pkg/s3utils/utils.go
 
-use std::time::SystemTime;
+use std::time::Duration;
 
-use aws_lc_rs::{digest, hmac};
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use prost_types::Timestamp;
-use swarm_api::{BackupCredentials, BackupRepository};
+use rusty_s3::{Credentials, S3Action, UrlStyle};
+use swarm_api::BackupRepository;
 use swarm_http_client::{Client, Options, StatusCode, Tls, Url};
 
 use crate::AccessError;
 
 const DEFAULT_REGION: &str = "us-east-1";
+/// Amazon's host without a region, which does not serve the buckets of most regions.
+const AMAZON_HOST: &str = "s3.amazonaws.com";
+/// Domain of Alibaba OSS, which requires the bucket in the hostname.
+const ALIBABA_DOMAIN: &str = ".aliyuncs.com";
+/// Lifetime of a signature. S3 tolerates the same difference between clocks.
+const SIGNATURE_LIFETIME: Duration = Duration::from_secs(15 * 60);
 /// Maximum size of a response, which has at most 1,000 entries.
 const MAX_RESPONSE_BYTES: u64 = 4 << 20;
 /// Maximum number of requests for one listing.
 const MAX_PAGES: usize = 100;
-/// The characters that a signed query must escape.
-const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
 /// Client for one bucket.
 pub(crate) struct Bucket {
-    client: Client,
-    url: Url,
+    endpoint: Url,
+    name: String,
+    /// Empty if the server has to name the region.
     region: String,
-    credentials: BackupCredentials,
+    tls: Tls,
+    credentials: Option<Credentials>,
+}
+
+/// The response to a request.
+struct Reply {
+    status: StatusCode,
+    body: String,
+    /// The region of the bucket, if the server has named a valid one.
+    region: Option<String>,
 }
 
 impl Bucket {
-    /// Creates a client for the bucket at `url`, with the settings of `repository`.
-    pub fn new(url: &str, repository: &BackupRepository) -> Result<Self, AccessError> {
-        let tls = Tls::trusting(repository.ca_pem.as_str());
-        let region = if repository.region.is_empty() { DEFAULT_REGION } else { &repository.region };
+    /// Creates a client for the bucket `name` at `endpoint`, with the settings of `repository`.
+    pub fn new(
+        endpoint: &str,
+        name: &str,
+        repository: &BackupRepository,
+    ) -> Result<Self, AccessError> {
+        let keys = repository.credentials.as_ref().filter(|keys| !keys.access_key_id.is_empty());
+        let credentials =
+            keys.map(|keys| Credentials::new(&keys.access_key_id, &keys.secret_access_key));
 
         Ok(Self {
-            client: Client::new(url, Options { tls, ..Options::default() })?,
-            url: Url::parse(url)?,
-            region: region.to_owned(),
-            credentials: repository.credentials.clone().unwrap_or_default(),
+            endpoint: Url::parse(endpoint)?,
+            name: name.to_owned(),
+            region: repository.region.clone(),
+            tls: Tls::trusting(repository.ca_pem.as_str()),
+            credentials,
         })
     }
 
@@ -56,7 +77,11 @@ impl Bucket {
         let mut token: Option<String> = None;
 
         for _ in 0..MAX_PAGES {
-            let page = self.get(&listing_query(dir, token.as_deref()), "ListBucketResult").await?;
+            let mut query = vec![("list-type", "2"), ("delimiter", "/"), ("prefix", dir)];
+            if let Some(token) = &token {
+                query.push(("continuation-token", token.as_str()));
+            }
+            let page = self.get(&query, "ListBucketResult").await?;
             names.extend(directory_names(&page));
 
             token = elements(&page, "NextContinuationToken").next().map(str::to_owned);
@@ -69,82 +94,77 @@ impl Bucket {
 
     /// Returns whether the bucket keeps the earlier versions of deleted and overwritten objects.
     pub async fn is_versioned(&self) -> Result<bool, AccessError> {
-        // A signed query has "=" even after a parameter without a value.
-        let response = self.get("versioning=", "VersioningConfiguration").await?;
+        let response = self.get(&[("versioning", "")], "VersioningConfiguration").await?;
         Ok(is_versioning_enabled(&response))
     }
 
     /// Returns the response to `query`, which must have the XML element `root`.
-    async fn get(&self, query: &str, root: &str) -> Result<String, AccessError> {
-        let mut url = self.url.clone();
-        url.set_query(Some(query));
+    async fn get(&self, query: &[(&str, &str)], root: &str) -> Result<String, AccessError> {
+        let region = if self.region.is_empty() { DEFAULT_REGION } else { &self.region };
+        let mut reply = self.send(region, query).await?;
 
-        let mut request = self.client.get(&url);
-        if !self.credentials.access_key_id.is_empty() {
-            let time = format_time(SystemTime::now());
-            request = request
-                .header("authorization", self.authorization(&url, &time))
-                .header("x-amz-content-sha256", sha256(""))
-                .header("x-amz-date", time);
+        // restic also takes the region from the server only if none is configured.
+        if self.region.is_empty()
+            && !reply.status.is_success()
+            && let Some(actual) = reply.region.take().filter(|actual| actual != region)
+        {
+            reply = self.send(&actual, query).await?;
         }
 
-        let response = request.send().await?;
-        let status = response.status();
-        let body = String::from_utf8_lossy(&response.bytes(MAX_RESPONSE_BYTES).await?).into_owned();
-        if !status.is_success() {
-            return Err(describe_failure(status, &body).into());
+        if !reply.status.is_success() {
+            return Err(describe_failure(reply.status, &reply.body).into());
         }
-        if !body.contains(&format!("<{root}")) {
+        if !reply.body.contains(&format!("<{root}")) {
             return Err("the server does not respond like an S3 server".into());
         }
-        Ok(body)
+        Ok(reply.body)
     }
 
-    /// Returns the `Authorization` header of a GET request. The query of `url` must be sorted.
-    fn authorization(&self, url: &Url, time: &str) -> String {
-        const HEADERS: &str = "host;x-amz-content-sha256;x-amz-date";
-        let BackupCredentials { access_key_id, secret_access_key, .. } = &self.credentials;
+    async fn send(&self, region: &str, query: &[(&str, &str)]) -> Result<Reply, AccessError> {
+        let url = self.signed_url(region, query)?;
+        let options = Options { tls: self.tls.clone(), ..Options::default() };
+        let client = Client::new(url.as_str(), options)?;
+        let response = client.get(&url).send().await?;
 
-        let body_hash = sha256("");
-        let request = format!(
-            "GET\n{}\n{}\nhost:{}\nx-amz-content-sha256:{body_hash}\nx-amz-date:{time}\n\n\
-             {HEADERS}\n{body_hash}",
-            url.path(),
-            url.query().unwrap_or_default(),
-            url.authority()
-        );
+        let status = response.status();
+        let header = response.headers().get("x-amz-bucket-region").cloned();
+        let body = String::from_utf8_lossy(&response.bytes(MAX_RESPONSE_BYTES).await?).into_owned();
 
-        let date = time.split('T').next().unwrap_or_default();
-        let scope_parts = [date, &self.region, "s3", "aws4_request"];
-        let mut key = format!("AWS4{secret_access_key}").into_bytes();
-        for part in scope_parts {
-            key = sign(&key, part);
+        let region = match &header {
+            Some(value) => value.to_str().ok(),
+            None => elements(&body, "Region").next(),
+        };
+        let region = region.filter(|name| is_region(name)).map(str::to_owned);
+        Ok(Reply { status, body, region })
+    }
+
+    /// Returns the URL of a GET request for the bucket itself. Its query contains the signature.
+    fn signed_url(&self, region: &str, query: &[(&str, &str)]) -> Result<Url, AccessError> {
+        let host = self.endpoint.host_str().unwrap_or_default();
+        let style =
+            if host.ends_with(ALIBABA_DOMAIN) { UrlStyle::VirtualHost } else { UrlStyle::Path };
+        let mut endpoint = self.endpoint.clone();
+        if host == AMAZON_HOST && region != DEFAULT_REGION {
+            endpoint.set_host(Some(&format!("s3.{region}.amazonaws.com")))?;
         }
 
-        let scope = scope_parts.join("/");
-        let text = format!("AWS4-HMAC-SHA256\n{time}\n{scope}\n{}", sha256(&request));
-        format!(
-            "AWS4-HMAC-SHA256 Credential={access_key_id}/{scope}, SignedHeaders={HEADERS}, \
-             Signature={}",
-            hex::encode(sign(&key, &text))
-        )
+        let bucket = rusty_s3::Bucket::new(endpoint, style, self.name.clone(), region.to_owned())?;
+        let mut request = bucket.get_object(self.credentials.as_ref(), "");
+        for &(name, value) in query {
+            request.query_mut().insert(name, value);
+        }
+        Ok(request.sign(SIGNATURE_LIFETIME))
     }
+}
+
+/// Returns whether `name` can be a part of a hostname.
+fn is_region(name: &str) -> bool {
+    !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
 }
 
 /// The status is `Suspended` after versioning was turned off, and absent if it never was on.
 fn is_versioning_enabled(response: &str) -> bool {
     elements(response, "Status").any(|status| status.trim() == "Enabled")
-}
-
-/// Returns the query for one page of the listing of `dir`, sorted by parameter.
-fn listing_query(dir: &str, token: Option<&str>) -> String {
-    let query = format!("delimiter=%2F&list-type=2&prefix={}", utf8_percent_encode(dir, RESERVED));
-    match token {
-        Some(token) => {
-            format!("continuation-token={}&{query}", utf8_percent_encode(token, RESERVED))
-        }
-        None => query,
-    }
 }
 
 /// Returns the last component of each directory in a page, such as `db` for `volumes/db/`.
@@ -179,46 +199,91 @@ fn describe_failure(status: StatusCode, body: &str) -> String {
         "AccessDenied" | "InvalidAccessKeyId" | "SignatureDoesNotMatch" => {
             "access denied; check the access key and its permissions"
         }
-        "AuthorizationHeaderMalformed" | "PermanentRedirect" => "check the server and --region",
+        "AuthorizationHeaderMalformed"
+        | "AuthorizationQueryParametersError"
+        | "PermanentRedirect" => "check the server and --region",
         _ => "the request failed",
     };
     format!("{explanation} ({code})")
 }
 
-/// Formats a time like `20260102T150405Z`.
-fn format_time(time: SystemTime) -> String {
-    Timestamp { nanos: 0, ..time.into() }.to_string().replace(['-', ':'], "")
-}
-
-fn sha256(text: &str) -> String {
-    hex::encode(digest::digest(&digest::SHA256, text.as_bytes()))
-}
-
-fn sign(key: &[u8], text: &str) -> Vec<u8> {
-    hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), text.as_bytes()).as_ref().to_vec()
-}
-
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
+    use swarm_api::BackupCredentials;
+    use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+    use tokio::net::TcpListener;
 
     use super::*;
 
-    /// The values are those of the listing example in the specification of the signature.
-    #[test]
-    fn signature_matches_the_specification() {
+    fn bucket(endpoint: &str, region: &str) -> Bucket {
         let credentials = Some(BackupCredentials {
-            secret_access_key: "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY".into(),
+            access_key_id: "id".into(),
+            secret_access_key: "key".into(),
             ..BackupCredentials::default()
         });
-        let repository = BackupRepository { credentials, ..BackupRepository::default() };
-        let url = "https://examplebucket.s3.amazonaws.com/?max-keys=2&prefix=J";
-        let bucket = Bucket::new(url, &repository).unwrap();
+        let repository =
+            BackupRepository { region: region.into(), credentials, ..BackupRepository::default() };
+        Bucket::new(endpoint, "b", &repository).unwrap()
+    }
 
-        let time = format_time(SystemTime::UNIX_EPOCH + Duration::from_millis(1_369_353_600_500));
-        let header = bucket.authorization(&bucket.url, &time);
-        let expected = "34b48302e7b5fa45bde8084f4b7868a86f0a534bc59db6670ed5711ef69dc6f7";
-        assert!(header.ends_with(expected), "{header}");
+    /// Serves a bucket in `eu-west-1` with two pages of directories, and returns its endpoint.
+    async fn serve() -> String {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let endpoint = format!("http://{}", listener.local_addr().unwrap());
+
+        tokio::spawn(async move {
+            loop {
+                let (mut stream, _) = listener.accept().await.unwrap();
+                let mut lines = BufReader::new(&mut stream).lines();
+                let request = lines.next_line().await.unwrap().unwrap();
+                while lines.next_line().await.unwrap().is_some_and(|line| !line.is_empty()) {}
+
+                let (status, body) = respond(&request);
+                let length = body.len();
+                let reply = format!("HTTP/1.1 {status}\r\ncontent-length: {length}\r\n\r\n{body}");
+                stream.write_all(reply.as_bytes()).await.unwrap();
+            }
+        });
+        endpoint
+    }
+
+    fn respond(request: &str) -> (&'static str, &'static str) {
+        if !request.contains("%2Feu-west-1%2Fs3") {
+            let error = "<Code>AuthorizationQueryParametersError</Code><Region>eu-west-1</Region>";
+            return ("400 Bad Request", error);
+        }
+
+        let page = if request.contains("continuation-token=x%2B%3D&") {
+            "<ListBucketResult><CommonPrefixes><Prefix>a/wal/</Prefix></CommonPrefixes>"
+        } else {
+            "<ListBucketResult><Prefix>a/</Prefix>\
+             <CommonPrefixes><Prefix>a/db/</Prefix></CommonPrefixes>\
+             <NextContinuationToken>x+=</NextContinuationToken>"
+        };
+        ("200 OK", page)
+    }
+
+    #[tokio::test]
+    async fn follows_the_cursor_and_the_region_of_the_server() {
+        let endpoint = serve().await;
+        let names = bucket(&endpoint, "").list_directories("a/", 10).await.unwrap();
+        assert_eq!(names, ["db", "wal"]);
+
+        let error = bucket(&endpoint, "us-west-2").list_directories("a/", 10).await.unwrap_err();
+        assert!(error.to_string().contains("--region"), "{error}");
+    }
+
+    #[test]
+    fn addresses_a_bucket_as_its_provider_requires() {
+        for (host, region, expected) in [
+            ("s3.amazonaws.com", "us-east-1", "s3.amazonaws.com/b/"),
+            ("s3.amazonaws.com", "eu-central-1", "s3.eu-central-1.amazonaws.com/b/"),
+            ("oss-eu-west-1.aliyuncs.com", "eu-west-1", "b.oss-eu-west-1.aliyuncs.com/"),
+            ("example.com:9000", "eu-central-1", "example.com:9000/b/"),
+        ] {
+            let url = bucket(&format!("https://{host}"), region).signed_url(region, &[]).unwrap();
+            assert!(url.as_str().starts_with(&format!("https://{expected}?X-Amz-")), "{url}");
+        }
     }
 
     #[test]
@@ -227,16 +292,5 @@ mod tests {
         assert!(is_versioning_enabled(&response("<Status>Enabled</Status>")));
         assert!(!is_versioning_enabled(&response("<Status>Suspended</Status>")));
         assert!(!is_versioning_enabled(&response("<MfaDelete>Enabled</MfaDelete>")));
-    }
-
-    #[test]
-    fn reads_the_directories_of_a_page_and_requests_the_next() {
-        let page = "<Prefix>a/volumes/</Prefix>\
-            <CommonPrefixes><Prefix>a/volumes/db/</Prefix></CommonPrefixes>\
-            <CommonPrefixes><Prefix>a/volumes/wal/</Prefix></CommonPrefixes>";
-        assert_eq!(directory_names(page).collect::<Vec<_>>(), ["db", "wal"]);
-
-        let expected = "continuation-token=x%2B%3D&delimiter=%2F&list-type=2&prefix=a%2F";
-        assert_eq!(listing_query("a/", Some("x+=")), expected);
     }
 }

@@ -28,7 +28,7 @@ pub(crate) async fn examine(repository: &BackupRepository) -> Result<StorageKind
             Ok(if is_share { StorageKind::NetworkFilesystem } else { StorageKind::LocalDisk })
         }
         Location::S3 { scheme, host, bucket, .. } => {
-            let bucket = s3::Bucket::new(&format!("{scheme}://{host}/{bucket}"), repository)?;
+            let bucket = s3::Bucket::new(&format!("{scheme}://{host}"), bucket, repository)?;
             let is_versioned = bucket.is_versioned().await?;
             Ok(if is_versioned {
                 StorageKind::VersionedBucket

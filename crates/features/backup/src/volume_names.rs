@@ -21,7 +21,7 @@ pub(crate) async fn list(repository: &BackupRepository) -> Result<Vec<String>, A
         }
         Location::S3 { scheme, host, bucket, prefix } => {
             let dir = format!("{prefix}/{VOLUMES_DIR}/");
-            let bucket = s3::Bucket::new(&format!("{scheme}://{host}/{bucket}"), repository)?;
+            let bucket = s3::Bucket::new(&format!("{scheme}://{host}"), bucket, repository)?;
             bucket.list_directories(dir.trim_start_matches('/'), MAX_VOLUMES).await?
         }
     };

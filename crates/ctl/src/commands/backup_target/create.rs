@@ -1,6 +1,6 @@
 //! `swarmctl backup-target create`.
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use clap::Args;
 use swarm_api::BackupTarget;
 use swarm_api::id::random_id;
@@ -42,6 +42,12 @@ impl CreateFlags {
         let mut credentials = self.settings.apply_to(&mut target).await?;
 
         if is_s3 && credentials.access_key_id.is_empty() {
+            if std::env::var_os("AWS_SESSION_TOKEN").is_some_and(|token| !token.is_empty()) {
+                bail!(
+                    "AWS_SESSION_TOKEN is set, so the access key would expire: create a permanent \
+                     key for the target, and unset that variable"
+                );
+            }
             credentials.access_key_id = std::env::var("AWS_ACCESS_KEY_ID").unwrap_or_default();
         }
         if is_s3 && credentials.secret_access_key.is_empty() {
