@@ -67,7 +67,7 @@ pub use self::network::underlay::encapsulation;
 pub use change::{Change, ObjectKind, summarize_changes};
 pub use error::NetError;
 pub use fast_path::{Fallback, FastPathCounters, FastPathStatus};
-pub use firewall::{ClosedPorts, FirewallBlock};
+pub use firewall::{ClosedPorts, FirewallBlock, OutputBlock};
 pub use id_layout::{HostIds, IdMappings, UsernsConfig};
 pub use lan::{IpvlanFlag, IpvlanMode, LanKind, LanOptions, MacvlanMode};
 pub use link_options::{

@@ -126,6 +126,21 @@ impl fmt::Display for Conflict {
     }
 }
 
+/// Describes a chain that rejects the host's connections to its published ports.
+fn output_conflict(block: swarm_overlay_net::OutputBlock) -> Conflict {
+    let swarm_overlay_net::OutputBlock { chain, range } = block;
+    Conflict::Firewall {
+        problem: format!(
+            "chain {chain} rejects packets to {range}, so this host cannot reach its own published \
+             ports"
+        ),
+        remedy: format!(
+            "accept that range first, for example with 'iptables -I OUTPUT -d {range} -j ACCEPT', \
+             and save the rules"
+        ),
+    }
+}
+
 impl Networks {
     /// Subscribes to the most recently observed host network state.
     pub fn host_network(&self) -> watch::Receiver<HostNetwork> {
@@ -202,6 +217,13 @@ impl Networks {
         for block in &firewall_blocks {
             conflicts
                 .insert(Conflict::Firewall { problem: block.problem(), remedy: block.remedy() });
+        }
+
+        if assignments.endpoints.values().any(|endpoint| !endpoint.ports.is_empty()) {
+            match self.shared.net.output_block().await {
+                Ok(block) => conflicts.extend(block.map(output_conflict)),
+                Err(error) => tracing::debug!(%error, "failed to read host firewall rules"),
+            }
         }
 
         // The default bridge matters only while it has containers.

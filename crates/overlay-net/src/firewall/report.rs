@@ -4,11 +4,14 @@
 
 use std::net::Ipv4Addr;
 
+use ipnet::Ipv4Net;
+
 use super::plan::{Forwarding, is_iptables};
 use super::{FIREWALLD_TABLE, USER_CHAIN};
 use crate::netfilter::filter::verdict::{Connection, Interface, Packet, Uncertain};
 use crate::netfilter::filter::{Backend, Table};
 use crate::table::Protocol;
+use crate::uplink;
 
 /// A chain that ufw adds to the `filter` table.
 pub(super) const UFW_CHAIN: &str = "ufw-user-input";
@@ -27,6 +30,15 @@ pub struct FirewallBlock {
     pub tcp_ports: Vec<u16>,
     /// Blocked UDP ports of the node.
     pub udp_ports: Vec<u16>,
+}
+
+/// A chain that rejects the host's own connections to its published ports.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OutputBlock {
+    /// The base chain, as in [`FirewallBlock::chain`].
+    pub chain: String,
+    /// The addresses to which those connections are translated.
+    pub range: Ipv4Net,
 }
 
 /// A port on which the node receives traffic from other nodes or from clients.
@@ -70,6 +82,30 @@ pub(crate) fn blocks(
     }
 
     blocks
+}
+
+/// Returns the first output chain of `table` that rejects packets to the uplinks. Oracle Cloud's images
+/// do that for all link-local addresses: <https://github.com/k3s-io/k3s/issues/977>.
+pub(crate) fn output_block(table: &Table) -> Option<OutputBlock> {
+    if table.backend == Backend::Ip6 {
+        return None;
+    }
+
+    let any_slot = 0;
+    let any_port = 49_998;
+    let packet = Packet {
+        input: None,
+        output: None,
+        source: None,
+        destination: Some(uplink::network_end(any_slot)),
+        protocol: Protocol::Tcp,
+        port: Some(any_port),
+        connection: Connection::Translated,
+    };
+
+    let mut chains = table.base_chains(libc::NF_INET_LOCAL_OUT);
+    let chain = chains.find(|chain| table.rejects(chain, &packet))?;
+    Some(OutputBlock { chain: identify(table, chain).chain, range: uplink::ADDRESS_RANGE })
 }
 
 /// Returns the ports of `protocol` that at least one of their senders cannot reach.

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use super::NodeNet;
 use crate::change::Changes;
 use crate::error::Result;
-use crate::firewall::{self, ClosedPorts, FirewallBlock, Forwarding, HostFirewall, Listener};
+use crate::firewall::{
+    self, ClosedPorts, FirewallBlock, Forwarding, HostFirewall, Listener, OutputBlock,
+};
 use crate::table::Protocol;
 use crate::tunnel::encrypted_port;
 
@@ -46,6 +48,13 @@ impl NodeNet {
     pub async fn prepare_forwarding(&self) -> Result<Vec<FirewallBlock>> {
         let listeners = [];
         self.find_blocks(ForwardingNeed::Always, &listeners).await
+    }
+
+    /// Returns a chain of the host's firewall that keeps the host from its own published ports.
+    pub async fn output_block(&self) -> Result<Option<OutputBlock>> {
+        let mut host_firewall = self.inner.firewall.lock().await;
+        host_firewall.refresh().await?;
+        Ok(host_firewall.tables().find_map(firewall::output_block))
     }
 
     /// Returns the ports that the host's firewall would close if they were published now.

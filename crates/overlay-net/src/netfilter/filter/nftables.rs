@@ -23,15 +23,14 @@ const GET_ELEMENTS: u16 = nftables_message_type(libc::NFT_MSG_GETSETELEM);
 /// Maximum size of a set that is evaluated. Larger sets are usually block lists.
 const MAX_SET_ELEMENTS: usize = 1024;
 
-/// Returns the active tables that filter incoming or forwarded packets, or that contain
-/// `chain`.
+/// Returns the active tables that filter packets, or that contain `chain`.
 pub(crate) fn read_tables(socket: &Socket, chain: &str) -> io::Result<Vec<Table>> {
     let mut tables = Vec::new();
     for backend in [Backend::Ip, Backend::Ip6, Backend::Inet] {
         let Some((family, _)) = backend.family() else { continue };
         for (name, chains) in read_chains(socket, family)? {
             let mut table = Table { backend, name, chains };
-            let hooks = [libc::NF_INET_LOCAL_IN, libc::NF_INET_FORWARD];
+            let hooks = [libc::NF_INET_LOCAL_IN, libc::NF_INET_FORWARD, libc::NF_INET_LOCAL_OUT];
             let is_filtering =
                 hooks.into_iter().any(|hook| table.base_chains(hook).next().is_some());
             if is_filtering || table.chains.contains_key(chain) {

@@ -1,7 +1,7 @@
 //! Predicts whether a base chain drops a packet by default. Performs no I/O.
 //!
 //! Only policies and unconditional rules count as dropping a packet. A rule that drops selected
-//! packets is a deliberate restriction, which is neither overridden nor reported.
+//! packets is a deliberate restriction, which is never overridden. Only [`Table::rejects`] counts it.
 
 use std::collections::HashMap;
 use std::net::Ipv4Addr;
@@ -76,6 +76,7 @@ struct Evaluation<'a> {
     table: &'a Table,
     packet: &'a Packet,
     uncertain: Uncertain,
+    counts_selective_drops: bool,
     /// Results by chain, which keep the evaluation linear in the number of rules.
     visited: HashMap<&'a str, Exits>,
 }
@@ -86,14 +87,16 @@ impl Table {
     pub fn drops(&self, chain: &str, packet: &Packet, uncertain: Uncertain, ignored: &str) -> bool {
         // Record the ignored chain as already evaluated, with the result of an empty chain.
         let visited = HashMap::from([(ignored, Exits::RETURNS)]);
-        let mut evaluation = Evaluation { table: self, packet, uncertain, visited };
-        let initial_depth = 0;
-        let exits = evaluation.chain(chain, initial_depth);
+        Evaluation { table: self, packet, uncertain, counts_selective_drops: false, visited }
+            .base_chain_drops(chain)
+    }
 
-        let has_drop_policy = self.chains.get(chain).is_some_and(|chain| chain.has_drop_policy);
-        // A packet that returns from a base chain is subject to its policy.
-        let passes = exits.accepts || (exits.returns && !has_drop_policy);
-        !passes
+    /// Returns whether the base chain `chain` is certain to drop `packet`, even by a selective rule.
+    pub fn rejects(&self, chain: &str, packet: &Packet) -> bool {
+        let uncertain = Uncertain::Allow;
+        let visited = HashMap::new();
+        Evaluation { table: self, packet, uncertain, counts_selective_drops: true, visited }
+            .base_chain_drops(chain)
     }
 
     /// Returns whether `chain` has a drop rule that is certain to match `packet`, even if the rule
@@ -105,6 +108,17 @@ impl Table {
 }
 
 impl<'a> Evaluation<'a> {
+    fn base_chain_drops(mut self, name: &'a str) -> bool {
+        let initial_depth = 0;
+        let exits = self.chain(name, initial_depth);
+
+        let has_drop_policy =
+            self.table.chains.get(name).is_some_and(|chain| chain.has_drop_policy);
+        // A packet that returns from a base chain is subject to its policy.
+        let passes = exits.accepts || (exits.returns && !has_drop_policy);
+        !passes
+    }
+
     fn chain(&mut self, name: &'a str, depth: usize) -> Exits {
         if let Some(exits) = self.visited.get(name) {
             return *exits;
@@ -146,7 +160,8 @@ impl<'a> Evaluation<'a> {
             Verdict::Return => Effect { exits: Exits::RETURNS, continues: false },
             // A conditional drop does not count as dropping by default, so it is skipped.
             Verdict::Drop => {
-                Effect { exits: Exits::default(), continues: !rule.conditions.is_empty() }
+                let is_skipped = !self.counts_selective_drops && !rule.conditions.is_empty();
+                Effect { exits: Exits::default(), continues: is_skipped }
             }
             // After a goto, a return from the target also leaves this chain.
             Verdict::Goto(target) => {

@@ -100,6 +100,34 @@ async fn docker_bridges_stay_isolated_unless_one_is_the_external_interface() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs root, iptables"]
+async fn reports_an_output_chain_that_rejects_link_local_addresses() {
+    for tool in IPTABLES {
+        let cluster = TestCluster::new(1).await;
+        let Host { ns, net, .. } = &cluster.hosts[0];
+        let _container = create_workload(&cluster).await;
+        assert_eq!(net.output_block().await.unwrap(), None);
+
+        // The rules of Oracle Cloud's images.
+        for args in [
+            "-N InstanceServices",
+            "-A OUTPUT -d 169.254.0.0/16 -j InstanceServices",
+            "-A InstanceServices -d 169.254.0.2/32 -p tcp --dport 80 -j ACCEPT",
+            "-A InstanceServices -d 169.254.0.0/16 -p tcp -m tcp -j REJECT --reject-with tcp-reset",
+        ] {
+            shell(ns, &format!("{tool} -w {args}")).await;
+        }
+        assert!(request_tcp(ns, (underlay_address(0), 8080)).await.is_err(), "{tool}");
+        let block = net.output_block().await.unwrap().expect(tool);
+        assert_eq!(block.chain, "OUTPUT");
+
+        shell(ns, &format!("{tool} -w -I OUTPUT -d {} -j ACCEPT", block.range)).await;
+        assert_eq!(net.output_block().await.unwrap(), None);
+        request_tcp(ns, (underlay_address(0), 8080)).await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root, iptables"]
 async fn user_chain_applies_on_host_without_firewall() {
     for tool in IPTABLES {
         let cluster = TestCluster::new(1).await;
