@@ -39,9 +39,15 @@ fn gvisor_service_resolves_names_and_updates_without_failed_requests() {
     outcome.ok();
     assert!(stats.total() > 0 && stats.failed.is_empty(), "{stats}\n{:#?}", stats.failed);
 
-    cluster.shell("m1", "swarmctl run -d --name box --runtime runsc busybox sleep 999").ok();
+    cluster
+        .shell("m1", "swarmctl run -d --name box --runtime runsc --tmpfs /mem busybox sleep 999")
+        .ok();
     let copy = "swarmctl cp /etc/passwd box:/tmp/ && swarmctl exec box cat /tmp/passwd";
     assert!(cluster.shell("m1", copy).ok().contains("root:"));
+    for dir in ["/mem", "/dev/shm"] {
+        let error = cluster.shell("m1", &format!("swarmctl cp /etc/passwd box:{dir}/")).failure();
+        assert!(error.contains(&format!("cannot copy into the tmpfs mount {dir}")), "{error}");
+    }
 
     for flag in ["--pid", "--ipc"] {
         let join = format!("swarmctl run --rm {flag} container:box busybox true");

@@ -14,6 +14,7 @@ use nix::sched::CloneFlags;
 use nix::sys::signal::Signal;
 use nix::sys::wait::{WaitStatus, waitpid};
 use pathrs::Root;
+use rustix::fs::{Mode, OFlags, fstat, open, stat};
 
 use super::process::Confinement;
 use super::setup::launch::{self, Channel};
@@ -23,8 +24,8 @@ use super::{failure, files, read_plan, seccomp};
 use crate::cgroup;
 use crate::cgroup::running::Cgroup;
 use crate::error::Context;
-use crate::open_tree::SharedMounts;
-use crate::plan::{Plan, SeccompFilter};
+use crate::open_tree::{SharedMounts, set_read_only};
+use crate::plan::{Plan, PlanMount, SeccompFilter};
 use crate::restricted_paths::RestrictedPaths;
 use crate::spec::{NetworkMode, Resources, Sharing};
 use crate::wire::{Failure, FileAction};
@@ -174,5 +175,46 @@ fn run_helper(
     filesystem.enter()?;
 
     launch::close_descriptors_except(&[parent.as_raw_fd()]);
+    if let FileAction::Unpack { dir, .. } = action {
+        protect_tmpfs_mounts(plan, dir)?;
+    }
     Ok(files::confine(action, confinement)?.run())
+}
+
+/// Refuses writes to the helper's tmpfs mounts, which the container never sees. Fails if `dir` is on
+/// one. They also become read-only, because an archive for another directory can extend into them.
+fn protect_tmpfs_mounts(plan: &Plan, dir: &Path) -> Result<(), Failure> {
+    // The extraction reports a missing directory.
+    let destination = stat(dir).ok().map(|stat| stat.st_dev);
+
+    for target in tmpfs_targets(plan) {
+        let operation = || format!("failed to protect {}", target.display());
+        let mount =
+            open(target, OFlags::PATH | OFlags::CLOEXEC, Mode::empty()).with_context(operation)?;
+        if destination == Some(fstat(&mount).with_context(operation)?.st_dev) {
+            return Err(failure(format!(
+                "cannot copy into the tmpfs mount {} of a container that is stopped or has another \
+                 runtime: copy to a volume or another directory",
+                target.display()
+            )));
+        }
+        set_read_only(&mount).with_context(operation)?;
+    }
+    Ok(())
+}
+
+/// Returns the paths at which the helper has mounted a new tmpfs.
+fn tmpfs_targets(plan: &Plan) -> Vec<&Path> {
+    let shm = Path::new("/dev/shm");
+    let mut targets = vec![shm];
+    for mount in &plan.mounts {
+        let (PlanMount::Tmpfs { target, .. } | PlanMount::Bind { target, .. }) = mount;
+        if shm.starts_with(target) {
+            targets.retain(|path| *path != shm);
+        }
+        if matches!(mount, PlanMount::Tmpfs { .. }) {
+            targets.push(target.as_path());
+        }
+    }
+    targets
 }
