@@ -74,7 +74,9 @@ fn cdi_device_applies_all_container_edits() {
     assert!(unknown.stderr.contains(unresolvable), "{unknown:#?}");
 
     let gpu = r#"{"cdiVersion": "1.0.0", "kind": "nvidia.com/gpu", "devices":
-        [{"name": "all", "containerEdits": {"env": ["GPUS=all"]}}]}"#;
+        [{"name": "all", "containerEdits": {"env": ["GPUS=all"]}},
+         {"name": "0", "containerEdits": {"env": ["GPUS=0"]}},
+         {"name": "1", "containerEdits": {"env": ["GPUS=1"]}}]}"#;
     write_spec("nvidia.json", gpu);
     assert!(docker.shell(run_with_gpus).ok().contains("GPUS=all"));
 
@@ -82,6 +84,12 @@ fn cdi_device_applies_all_container_edits() {
     cluster.shell("m1", &format!("{create} busybox sleep 100000")).ok();
     cluster.wait_running("m1", "own", 1);
     cluster.wait_container("own", "m1").run("test -c /dev/card/one").ok();
+
+    let create = "swarmctl service create -d --name pair --replicas 2 --gpus 1";
+    cluster.shell("m1", &format!("{create} busybox sleep 100000")).ok();
+    cluster.wait_running("m1", "pair", 2);
+    let print = "for slot in 1 2; do swarmctl exec pair.$slot sh -c 'echo $GPUS'; done | sort";
+    assert_eq!(cluster.shell("m1", print).ok(), "0\n1");
 }
 
 #[test]

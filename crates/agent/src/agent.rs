@@ -204,6 +204,7 @@ impl Agent {
             volumes: volumes.clone(),
             create_limit: ConcurrencyLimit::default(),
             remove_limit: ConcurrencyLimit::default(),
+            gpu_lock: Arc::default(),
             unknown_names: Default::default(),
         }));
         let host_shutdown =

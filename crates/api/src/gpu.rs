@@ -105,15 +105,25 @@ impl GpuRequest {
     }
 
     /// Returns the qualified names of the requested GPUs, or `None` if some are not among the
-    /// `available` CDI devices.
-    fn resolve(&self, available: &[String]) -> Option<Vec<String>> {
+    /// `available` CDI devices. A count selects those that occur least often in `in_use`.
+    fn resolve(&self, available: &[String], in_use: &[String]) -> Option<Vec<String>> {
         let names = self.device_names();
         for kind in self.kinds() {
             let qualified: Vec<String> =
                 names.iter().map(|name| format!("{kind}={name}")).collect();
-            if qualified.iter().all(|name| available.contains(name)) {
+            if !qualified.iter().all(|name| available.contains(name)) {
+                continue;
+            }
+            if self.count == 0 {
                 return Some(qualified);
             }
+
+            let by_index = (0..MAX_COUNT).map(|index| format!("{kind}={index}"));
+            let mut gpus: Vec<String> =
+                by_index.take_while(|gpu| available.contains(gpu)).collect();
+            gpus.sort_by_key(|gpu| in_use.iter().filter(|used| *used == gpu).count());
+            gpus.truncate(names.len());
+            return Some(gpus);
         }
         None
     }
@@ -138,8 +148,12 @@ pub struct MissingDevice(String);
 
 impl HostAccess {
     /// Returns the qualified names of the requested CDI devices and GPUs on a node with the
-    /// `available` CDI devices.
-    pub fn resolve_cdi_devices(&self, available: &[String]) -> Result<Vec<String>, MissingDevice> {
+    /// `available` CDI devices. `in_use` lists a device once for each container that has it.
+    pub fn resolve_cdi_devices(
+        &self,
+        available: &[String],
+        in_use: &[String],
+    ) -> Result<Vec<String>, MissingDevice> {
         let mut names = Vec::new();
         for device in self.devices.iter().filter(|device| host_access::is_cdi_device(device)) {
             if !available.contains(&device.source) {
@@ -149,7 +163,7 @@ impl HostAccess {
         }
 
         for request in &self.gpus {
-            let gpus = request.resolve(available);
+            let gpus = request.resolve(available, in_use);
             for name in gpus.ok_or_else(|| MissingDevice(request.to_string()))? {
                 if !names.contains(&name) {
                     names.push(name);
@@ -179,13 +193,29 @@ mod tests {
         let available = ["0", "1", "all"].map(|name| format!("amd.com/gpu={name}"));
         let resolve = |request| {
             let access = HostAccess { gpus: vec![request], ..HostAccess::default() };
-            access.resolve_cdi_devices(&available).map_or_else(|e| e.0, |names| names.join(" "))
+            access
+                .resolve_cdi_devices(&available, &[])
+                .map_or_else(|e| e.0, |names| names.join(" "))
         };
         assert_eq!(resolve(request("", 0, &[])), "amd.com/gpu=all");
         assert_eq!(resolve(request("amd", 2, &[])), "amd.com/gpu=0 amd.com/gpu=1");
         assert_eq!(resolve(request("", 0, &["1"])), "amd.com/gpu=1");
         assert_eq!(resolve(request("", 3, &[])), "3 GPUs");
         assert_eq!(resolve(request("nvidia", 1, &[])), "1 nvidia GPU");
+    }
+
+    #[test]
+    fn count_selects_the_least_used_gpus() {
+        let qualify = |name: &str| format!("amd.com/gpu={name}");
+        let available = ["0", "1", "all"].map(qualify);
+        let access = HostAccess { gpus: vec![request("", 1, &[])], ..HostAccess::default() };
+
+        let mut in_use = Vec::new();
+        for expected in ["0", "1", "0", "1"] {
+            let selected = access.resolve_cdi_devices(&available, &in_use).unwrap();
+            assert_eq!(selected, [qualify(expected)]);
+            in_use.extend(selected);
+        }
     }
 
     #[test]

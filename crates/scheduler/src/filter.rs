@@ -152,7 +152,8 @@ fn host_access(spec: &TaskSpec) -> Option<&HostAccess> {
 /// Returns the first requested CDI device that the node lacks.
 pub(crate) fn missing_device(access: Option<&HostAccess>, node: &Node) -> Option<MissingDevice> {
     let available = node.description.as_ref().map_or(&[][..], |d| &d.cdi_devices);
-    access?.resolve_cdi_devices(available).err()
+    let in_use = [];
+    access?.resolve_cdi_devices(available, &in_use).err()
 }
 
 fn matches_platform(platforms: &[(String, String)], node: &Node) -> bool {

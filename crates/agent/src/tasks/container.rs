@@ -90,6 +90,8 @@ pub struct NodeContext {
     pub create_limit: ConcurrencyLimit,
     /// Separate from `create_limit`, so that removing a large service does not delay new tasks.
     pub remove_limit: ConcurrencyLimit,
+    /// Held from the selection of a task's GPUs until its container exists.
+    pub gpu_lock: Arc<tokio::sync::Mutex<()>>,
     pub unknown_names: UnknownNamesCache,
 }
 

@@ -3,9 +3,9 @@
 use std::path::Path;
 
 use swarm_api::{
-    ContainerSpec, Device, HostAccess, IpcMode, NodeDescription, host_access, runtime,
+    ContainerSpec, Device, HostAccess, IpcMode, NodeDescription, Task, host_access, runtime,
 };
-use swarm_engine::{Engine, cdi, spec as engine};
+use swarm_engine::{Engine, Phase, cdi, spec as engine};
 
 use super::error::SpecError;
 
@@ -86,13 +86,21 @@ pub(super) async fn cdi_devices(engine: &Engine) -> Vec<String> {
     tokio::task::spawn_blocking(move || cdi::device_names(&dirs)).await.unwrap_or_default()
 }
 
-/// Returns the names of the CDI devices and GPUs that `access` requests.
+/// Returns the names of the CDI devices and GPUs that `access` requests for `task`.
 pub(super) async fn resolve_cdi_devices(
     engine: &Engine,
-    access: Option<&HostAccess>,
+    task: &Task,
+    access: &HostAccess,
 ) -> Result<Vec<String>, SpecError> {
-    let Some(access) = access.filter(|access| access.has_cdi_devices()) else {
-        return Ok(Vec::new());
-    };
-    Ok(access.resolve_cdi_devices(&cdi_devices(engine).await)?)
+    let available = cdi_devices(engine).await;
+
+    // A task that starts before its predecessor stops can take over the GPUs of that task.
+    let own_slot = format!("{}.", task.slot_name());
+    let mut in_use = Vec::new();
+    for container in engine.list() {
+        if !matches!(container.phase, Phase::Exited(_)) && !container.name.starts_with(&own_slot) {
+            in_use.extend_from_slice(&container.spec().cdi);
+        }
+    }
+    Ok(access.resolve_cdi_devices(&available, &in_use)?)
 }

@@ -7,6 +7,7 @@ use swarm_engine::EngineError;
 use swarm_engine::spec::{ContainerSpec, IdMap, NetworkMode};
 use swarm_image::ImageError;
 use swarm_overlay_net::{IdMappings, UsernsConfig};
+use tokio::sync::OwnedMutexGuard;
 
 use super::images::FetchedImages;
 use super::userns::{self, MountFacts, Selection};
@@ -137,9 +138,6 @@ impl ContainerController {
         let node_address = host_gateway.as_ref().unwrap_or(&self.node.node_info.data_path_addr);
         spec.hosts = spec::parse_hosts(self.container_spec()?, node_address).map_err(fatal)?;
 
-        let host_access = self.container_spec()?.host_access.as_ref();
-        spec.cdi =
-            access::resolve_cdi_devices(&self.node.engine, host_access).await.map_err(fatal)?;
         for setting in resources::discard_unsupported(&mut spec.resources) {
             tracing::warn!(task = %self.task.id, setting, "the kernel does not support a setting");
         }
@@ -179,6 +177,7 @@ impl ContainerController {
         self.join_services(&mut spec).await?;
         access::use_shared_shm(&mut spec);
         let missing_volumes = self.missing_volumes(&spec).await;
+        let gpu_guard = self.add_cdi_devices(&mut spec).await?;
 
         // If the task is stopped, this future is dropped, but the creation must not be left half
         // done. It therefore runs in a Tokio task, and holds the lock that `shutdown` waits for.
@@ -187,6 +186,7 @@ impl ContainerController {
         let created = tokio::spawn(async move {
             let created = engine.create(spec).await;
             drop(create_guard);
+            drop(gpu_guard);
             created
         });
         let created = created.await.map_err(fatal)?;
@@ -208,6 +208,23 @@ impl ContainerController {
             }
             Err(error) => Err(StepError::from(error).into()),
         }
+    }
+
+    /// Adds the task's GPUs and CDI devices to `spec`. The guard must be held until the container
+    /// exists, so that the next task sees which GPUs are in use.
+    async fn add_cdi_devices(
+        &self,
+        spec: &mut ContainerSpec,
+    ) -> Result<Option<OwnedMutexGuard<()>>, StepError> {
+        let requested = self.container_spec()?.host_access.as_ref();
+        let Some(requested) = requested.filter(|requested| requested.has_cdi_devices()) else {
+            return Ok(None);
+        };
+
+        let guard = self.node.gpu_lock.clone().lock_owned().await;
+        let devices = access::resolve_cdi_devices(&self.node.engine, &self.task, requested).await;
+        spec.cdi = devices.map_err(fatal)?;
+        Ok(Some(guard))
     }
 
     /// Returns the address for the container's hostname in its hosts file. Many applications
