@@ -1,11 +1,9 @@
 //! Container Device Interface (CDI) support for devices such as GPUs. A vendor's spec file lists
 //! the requirements of each device: device nodes, host libraries, environment variables and hooks.
 //!
-//! - `edits`: the spec format and the resulting container edits.
-//! - `yaml`: a parser for YAML spec files.
+//! `edits` has the spec format and the resulting container edits.
 
 mod edits;
-mod yaml;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -18,7 +16,6 @@ pub use edits::Edits;
 
 use edits::{CdiSpec, EditError};
 use swarm_image::excerpt;
-use yaml::YamlError;
 
 /// Default directories of CDI spec files. The second directory is cleared on reboot and takes
 /// precedence.
@@ -69,8 +66,8 @@ enum SpecError {
     Io(#[from] io::Error),
     #[error(transparent)]
     Json(#[from] serde_json::Error),
-    #[error(transparent)]
-    Yaml(#[from] YamlError),
+    #[error("invalid YAML: {0}")]
+    Yaml(Box<serde_saphyr::Error>),
 }
 
 /// Returns whether `text` is a qualified CDI device name: `vendor.com/class=name`.
@@ -192,9 +189,20 @@ fn read_spec(path: &Path, format: &str) -> Result<CdiSpec, SpecError> {
 
     let content = match format {
         "json" => serde_json::from_str(&text)?,
-        _ => yaml::parse(&text)?,
+        _ => parse_yaml(&text)?,
     };
     CdiSpec::from_value(content)
+}
+
+/// Parses a YAML document. A number with a leading zero is octal, because it can be a file mode.
+fn parse_yaml(text: &str) -> Result<serde_json::Value, SpecError> {
+    let options = serde_saphyr::options! {
+        legacy_octal_numbers: true,
+        strict_booleans: true,
+        with_snippet: false,
+    };
+    serde_saphyr::from_str_with_options(text, options)
+        .map_err(|error| SpecError::Yaml(Box::new(error)))
 }
 
 #[cfg(test)]
@@ -220,6 +228,13 @@ devices:
 
     fn names(names: &[&str]) -> Vec<String> {
         names.iter().map(|name| (*name).to_owned()).collect()
+    }
+
+    #[test]
+    fn parses_the_scalars_of_a_spec() {
+        let value = parse_yaml("a: [1, \"1\", 0666, 0.6.0, no]").unwrap();
+        assert_eq!(value, serde_json::json!({"a": [1, "1", 438, "0.6.0", "no"]}));
+        assert!(parse_yaml("a: [").is_err());
     }
 
     #[test]

@@ -12,7 +12,7 @@ const RESTRICTED: &[(&str, &[&str])] = &[
     ("rtnetlink", &["swarm-overlay-net"]),
     ("netlink-*", &["swarm-overlay-net"]),
     ("boringtun", &["swarm-wireguard"]),
-    ("granit*", &["swarm-compose", "swarm-engine", "swarm-sops"]),
+    ("granit*", &["swarm-compose", "swarm-sops"]),
     ("encoding_rs", &["swarm-text"]),
     ("age", &["swarm-sops"]),
     ("sigstore*", &["swarm-signature"]),
