@@ -1,6 +1,8 @@
 //! Docker-style column alignment: minimum width 10, 3 spaces of padding, and no padding after the
 //! last column.
 
+use unicode_width::UnicodeWidthStr;
+
 /// Minimum column width, including padding.
 const MIN_WIDTH: usize = 10;
 /// Spaces between the widest cell of a column and the next column.
@@ -17,7 +19,7 @@ pub fn align(lines: &[String]) -> String {
             if widths.len() <= column {
                 widths.push(MIN_WIDTH);
             }
-            widths[column] = widths[column].max(cell.chars().count() + PADDING);
+            widths[column] = widths[column].max(cell.width() + PADDING);
         }
     }
 
@@ -29,7 +31,7 @@ fn format_row(row: &[&str], widths: &[usize]) -> String {
     for (column, cell) in row.iter().enumerate() {
         out.push_str(cell);
         if column + 1 < row.len() {
-            let gap = widths[column].saturating_sub(cell.chars().count());
+            let gap = widths[column].saturating_sub(cell.width());
             out.extend(std::iter::repeat_n(' ', gap));
         }
     }
@@ -46,6 +48,11 @@ mod tests {
         let lines = ["ID\tNAME\tX", "1\tlonger-than-ten\ty"].map(String::from);
         let expected = "ID        NAME              X\n1         longer-than-ten   y\n";
         assert_eq!(align(&lines), expected);
+    }
+
+    #[test]
+    fn wide_characters_take_two_columns() {
+        assert_eq!(align(&["名前\tx".to_owned()]), "名前      x\n");
     }
 
     #[test]
