@@ -97,7 +97,7 @@ impl Execs {
             return Err(Error::new(StatusCode::TOO_MANY_REQUESTS, message));
         }
 
-        let id: String = rand::random::<[u8; 32]>().iter().map(|b| format!("{b:02x}")).collect();
+        let id = hex::encode(rand::random::<[u8; 32]>());
         let exec = Exec {
             id: id.clone(),
             config,

@@ -147,7 +147,7 @@ impl Vault {
 
         let mut lock_keys = Vec::new();
         for text in &file.keys {
-            let wrapped = from_hex(text).ok_or_else(|| self.corrupt_error())?;
+            let wrapped = hex::decode(text).map_err(|_| self.corrupt_error())?;
             let plain = wrap_key
                 .unwrap_secret(LOCK_CONTEXT, &wrapped)
                 .map_err(|_| VaultError::InvalidKey)?;
@@ -197,7 +197,7 @@ impl Vault {
         if let Some((unlock, keys)) = lock {
             let wrap_key = WrapKey::from(unlock);
             for key in keys {
-                file.keys.push(to_hex(&wrap_key.wrap(LOCK_CONTEXT, key.bytes())?));
+                file.keys.push(hex::encode(wrap_key.wrap(LOCK_CONTEXT, key.bytes())?));
             }
         }
 
@@ -366,20 +366,6 @@ impl Vault {
     pub fn clear_keys(&self) {
         *self.state.lock() = State::default();
     }
-}
-
-fn to_hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
-fn from_hex(text: &str) -> Option<Vec<u8>> {
-    let mut bytes = Vec::new();
-    let mut digits = text.chars();
-    while let Some(high) = digits.next() {
-        let low = digits.next()?;
-        bytes.push((high.to_digit(16)? * 16 + low.to_digit(16)?) as u8);
-    }
-    Some(bytes)
 }
 
 #[cfg(test)]

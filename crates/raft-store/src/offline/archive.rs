@@ -99,7 +99,7 @@ struct MetaFrame {
 
 /// Returns a short identifier for an archive key that does not reveal the key.
 pub fn archive_key_id(key: &[u8; 32]) -> String {
-    key_id(key).iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(key_id(key))
 }
 
 fn key_id(key: &[u8; 32]) -> [u8; KEY_ID_LEN] {
@@ -216,7 +216,7 @@ fn read_header(input: &mut impl Read, key: &[u8; 32]) -> Result<[u8; HEADER_LEN]
     }
     let expected = &header[KEY_ID_START..SALT_START];
     if *expected != key_id(key) {
-        let expected = expected.iter().map(|byte| format!("{byte:02x}")).collect();
+        let expected = hex::encode(expected);
         return Err(ArchiveError::WrongKey { expected, actual: archive_key_id(key) });
     }
 

@@ -162,7 +162,7 @@ pub(crate) fn digest(spec: &Value) -> String {
     remove_zero_values(&mut spec);
 
     let digest = sha256(&SHA256, spec.to_string().as_bytes());
-    digest.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(digest)
 }
 
 fn remove_zero_values(value: &mut Value) {
