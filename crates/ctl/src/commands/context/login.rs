@@ -1,7 +1,8 @@
 //! `swarmctl context login`: exchanges a sign-in at the cluster's identity provider, or the ID token
 //! of a CI job, for a short-lived certificate.
 
-use std::process::Stdio;
+mod post;
+
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
@@ -9,6 +10,7 @@ use aws_lc_rs::digest::{SHA256, digest};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use clap::Args;
+use hyper::StatusCode;
 use percent_encoding::percent_decode_str;
 use swarm_api::id::random_id;
 use swarm_ca::new_csr;
@@ -18,9 +20,9 @@ use swarm_client::engine::api_path;
 use swarm_web_ui::IssuedContext;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::process::Command;
 use tokio::time::timeout;
 
+use self::post::post_form;
 use crate::commands::ui::open_browser;
 use crate::{input, output};
 
@@ -75,7 +77,7 @@ impl LoginFlags {
         let (key, csr_der) = new_csr()?;
         let body = format!("{credential}&csr={}", hex::encode(csr_der));
         let IssuedContext { identity, hosts, ca, certificate } =
-            self.request_certificate(url, &body).await?;
+            self.request_certificate(url, body).await?;
 
         // An `ssh://` or `unix://` endpoint would use the credentials of this machine.
         if let Some(host) = hosts.iter().find(|host| !host.starts_with("tcp://")) {
@@ -113,34 +115,18 @@ impl LoginFlags {
         Ok(format!("code={code}&verifier={verifier}"))
     }
 
-    /// Posts the form with `curl`, which every supported system has. Unlike `swarmctl`, it knows the
-    /// system's CAs and proxies.
-    async fn request_certificate(&self, url: &str, body: &str) -> Result<IssuedContext> {
-        let mut curl = Command::new("curl");
-        curl.args(["--disable", "--silent", "--show-error", "--max-time", "60"]);
-        curl.args(["--header", "x-swarm-page: 1", "--header"]).arg(format!("Origin: {url}"));
-        curl.args(["--data-binary", "@-", "--write-out", "\n%{http_code}"]);
-        if let Some(file) = &self.ca_file {
-            curl.arg("--cacert").arg(file);
-        }
-        curl.arg(format!("{url}/login/certificate"));
-        curl.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    /// Exchanges the form for a certificate.
+    async fn request_certificate(&self, url: &str, body: String) -> Result<IssuedContext> {
+        let endpoint = format!("{url}/login/certificate");
+        let headers = [("x-swarm-page", "1"), ("origin", url)];
+        let (status, text) = post_form(&endpoint, &headers, body, self.ca_file.as_deref())
+            .await
+            .with_context(|| format!("failed to reach {url}"))?;
 
-        // Other users can read the arguments of a process, but not its input.
-        let mut child = curl.spawn().context("failed to run curl")?;
-        if let Some(mut stdin) = child.stdin.take() {
-            stdin.write_all(body.as_bytes()).await.context("failed to write to curl")?;
+        if status != StatusCode::OK {
+            bail!("failed to sign in: {}", text.trim());
         }
-        let result = child.wait_with_output().await?;
-        if !result.status.success() {
-            bail!("failed to reach {url}: {}", String::from_utf8_lossy(&result.stderr).trim());
-        }
-
-        let response = String::from_utf8_lossy(&result.stdout);
-        match response.rsplit_once('\n').unwrap_or_default() {
-            (json, "200") => serde_json::from_str(json).context("invalid response"),
-            (message, _) => bail!("failed to sign in: {}", message.trim()),
-        }
+        serde_json::from_str(&text).context("invalid response")
     }
 }
 
