@@ -1,4 +1,7 @@
 //! Signs DNS requests and verifies their responses with a shared secret (RFC 8945).
+//!
+//! hickory's `TSigner` needs its DNSSEC feature. Cargo would also enable that for the resolver, which
+//! would then parse more record types from containers, and log a warning for each signed query.
 
 use std::io;
 
