@@ -22,6 +22,15 @@ const PERMANENT_STATUSES: [StatusCode; 3] =
 /// Discord rejects a message of more than 2,000 characters, including the code fence.
 const MAX_DISCORD_LEN: usize = 1_900;
 
+/// The bodies with which Healthchecks answers a ping that it ignores, with status 200, and their
+/// meaning: <https://healthchecks.io/docs/http_api/>.
+const IGNORED_PINGS: [(&str, &str); 2] = [
+    ("OK (not found)", "the receiver has no check with this URL"),
+    ("OK (rate limited)", "the receiver has ignored the request because of its rate limit"),
+];
+/// Maximum size of a body that is compared with [`IGNORED_PINGS`], in bytes.
+const MAX_PING_REPLY_SIZE: u64 = 64;
+
 /// Makes one request to the URL of `endpoint`.
 pub(crate) async fn send(
     endpoint: &WebhookEndpoint,
@@ -49,7 +58,16 @@ pub(crate) async fn send(
         request.body(body)
     };
 
-    let status = request.timeout(TIMEOUT).send().await.map_err(SendError::unavailable)?.status();
+    let response = request.timeout(TIMEOUT).send().await.map_err(SendError::unavailable)?;
+    let status = response.status();
+    if format == NotificationFormat::Heartbeat {
+        let body = response.bytes(MAX_PING_REPLY_SIZE).await.unwrap_or_default();
+        for (reply, meaning) in IGNORED_PINGS {
+            if body == reply.as_bytes() {
+                return Err(SendError::unavailable(meaning));
+            }
+        }
+    }
     if status.is_success() {
         return Ok(());
     }
@@ -130,6 +148,9 @@ fn sign(secret: &str, body: &[u8]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+    use tokio::net::TcpListener;
+
     use super::*;
 
     const MARKUP: &str = "<!here> @everyone ```[a](https://example.com)";
@@ -143,6 +164,30 @@ mod tests {
             ..Notification::default()
         };
         serde_json::from_slice(&render(format, &notification, "c").1).unwrap()
+    }
+
+    /// Sends a heartbeat to a server that responds with status 200 and `text`.
+    async fn heartbeat(text: &str) -> Result<(), SendError> {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}/check", listener.local_addr().unwrap());
+        let reply = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{text}", text.len());
+        tokio::spawn(async move {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            let mut lines = BufReader::new(&mut stream).lines();
+            while lines.next_line().await.unwrap().is_some_and(|line| !line.is_empty()) {}
+            stream.write_all(reply.as_bytes()).await.unwrap();
+        });
+
+        let endpoint = WebhookEndpoint { url, ..WebhookEndpoint::default() };
+        send(&endpoint, NotificationFormat::Heartbeat, &Notification::default(), "c").await
+    }
+
+    #[tokio::test]
+    async fn heartbeat_fails_for_an_unknown_check() {
+        assert!(heartbeat("OK").await.is_ok());
+        assert!(heartbeat(&"x".repeat(100)).await.is_ok());
+        assert!(heartbeat("OK (not found)").await.is_err());
+        assert!(heartbeat("OK (rate limited)").await.is_err());
     }
 
     #[test]
