@@ -113,7 +113,9 @@ async fn receive(
 
     let receiver = (webhooks.0.view)().await.and_then(|view| find_receiver(&view, &stack));
     match authenticate(receiver, &headers, body).await {
-        Ok(Receiver { is_suspended: true, .. }) => (StatusCode::CONFLICT, "stack is suspended\n"),
+        // GitLab disables a webhook whose requests keep failing:
+        // https://docs.gitlab.com/ee/user/project/integrations/webhooks.html#failing-webhooks
+        Ok(Receiver { is_suspended: true, .. }) => (StatusCode::OK, "stack is suspended\n"),
         Ok(receiver) => webhooks.request_poll(stack, receiver.identity).await,
         Err(reply) => {
             webhooks.0.failures.lock().record(source, Instant::now().into_std());
