@@ -1,4 +1,4 @@
-//! Lifecycle hooks, restarts after an update of a dependency, image mounts and static addresses.
+//! Lifecycle hooks, checks, restarts after an update of a dependency, image mounts and static addresses.
 
 use std::time::Duration;
 
@@ -10,7 +10,12 @@ use tempfile::TempDir;
 fn lifecycle_settings_take_effect() {
     cases!(
         Cluster::with_busybox(1, 1),
-        [failed_hook_reports_its_output, hook_survives_daemon_restart, stack_moves_its_database]
+        [
+            failed_hook_reports_its_output,
+            hook_survives_daemon_restart,
+            stack_moves_its_database,
+            checks_steer_traffic_and_report_problems
+        ]
     );
 }
 
@@ -111,4 +116,54 @@ fn stack_moves_its_database(cluster: &Cluster) {
     let spec = cluster.shell("m1", "swarmctl service inspect --pretty shop_app").ok();
     assert!(spec.contains("-> /tools (image)") && spec.matches("@sha256:").count() == 2, "{spec}");
     assert_eq!(cluster.shell("m1", "swarmctl stack history -q shop").ok().lines().count(), 2);
+}
+
+const CHECKED_STACK: &str = r#"
+services:
+  db:
+    image: busybox
+    hostname: "member-{{.Task.Slot}}"
+    command: sh -c 'hostname >/tmp/index.html; exec httpd -f -p 80 -h /tmp'
+    stop_signal: SIGKILL
+    # The members must find each other while they start.
+    healthcheck:
+      test: timeout 2 wget -qO- http://member-1/ && timeout 2 wget -qO- http://member-2/
+      interval: 1s
+      start_period: 1m
+    x-checks:
+      lead: {command: test -e /tmp/lead, interval: 250ms, traffic: true}
+      lag: {command: test ! -e /tmp/lag, interval: 250ms, problem: lags, remedy: catch up}
+    deploy: {replicas: 2, update_config: {monitor: 10ms}}
+"#;
+
+fn checks_steer_traffic_and_report_problems(cluster: &Cluster) {
+    let dir = TempDir::new().unwrap();
+    std::fs::write(dir.path().join("compose.yaml"), CHECKED_STACK).unwrap();
+    let deploy = "swarmctl stack deploy -c compose.yaml pair";
+    Outcome::run(cluster.shell_command("m1", deploy).current_dir(dir.path())).ok();
+    let members = cluster.service_containers("pair_db");
+    let fetch = |host: &str| members[0].run(&format!("timeout 2 wget -qO- http://{host}/")).stdout;
+    let wait_for_problem = |text: &str| {
+        eventually(text, || {
+            let report = cluster.ctl("m1", &["doctor", "pair_db"]).stdout;
+            if report.contains(text) { Ok(()) } else { Err(report) }
+        });
+    };
+
+    wait_for_problem("no task passes the check lead");
+    assert_eq!(fetch("db"), "");
+    assert_eq!(fetch("member-2").trim(), "member-2");
+
+    for (member, name) in members.iter().zip(["member-1", "member-2"]) {
+        member.run("touch /tmp/lead").ok();
+        eventually(&format!("only {name} gets connections"), || {
+            let pages: Vec<String> = (0..8).map(|_| fetch("db")).collect();
+            if pages.iter().all(|page| page.trim() == name) { Ok(()) } else { Err(pages.concat()) }
+        });
+        member.run("rm /tmp/lead").ok();
+    }
+
+    members[1].run("touch /tmp/lag").ok();
+    wait_for_problem("pair_db.2 lags");
+    assert_eq!(cluster.service_containers("pair_db"), members);
 }

@@ -4,7 +4,7 @@
 //! worker when it runs the task. The store therefore rejects an object that uses a gated field until
 //! the cluster version has reached the gate. No node is older than the cluster version.
 
-use crate::generated::{Object, object};
+use crate::generated::{ContainerSpec, Object, Service, ServiceSpec, object};
 use crate::version::MinorVersion;
 
 /// The gates of this release. A test compares the schema with that of the last release, and fails
@@ -18,6 +18,8 @@ pub const GATES: &[Gate] = &[
     crate::site::GATE,
     crate::stack_inputs::GATE,
     crate::snapshots::GATE,
+    crate::task_check::GATE,
+    crate::volume::REBUILD_GATE,
 ];
 
 /// A feature that older versions do not support.
@@ -31,6 +33,37 @@ pub struct Gate {
     /// Counts the values of `fields` in an object of any kind, including its history. The test of
     /// the schema lists each place that this overlooks.
     pub count_uses: fn(&Object) -> usize,
+}
+
+/// Returns the service specs in an object of any kind, including its history.
+pub(crate) fn service_specs_of(stored: &Object) -> Vec<&ServiceSpec> {
+    match &stored.object {
+        Some(object::Object::Service(service)) => all_versions(service).collect(),
+        Some(object::Object::StackManifest(manifest)) => {
+            manifest.services.iter().flat_map(all_versions).collect()
+        }
+        Some(object::Object::StackMigration(migration)) => {
+            migration.services.iter().flat_map(|service| &service.spec).collect()
+        }
+        Some(object::Object::Cluster(cluster)) => {
+            let registries = cluster.keys.iter().flat_map(|keys| keys.registries.values());
+            registries.flat_map(|registry| &registry.spec).collect()
+        }
+        _ => Vec::new(),
+    }
+}
+
+fn all_versions(service: &Service) -> impl Iterator<Item = &ServiceSpec> {
+    let history = service.history.iter().flat_map(|revision| &revision.spec);
+    service.spec.iter().chain(&service.previous_spec).chain(history)
+}
+
+/// Returns the container specs in an object of any kind, including its history.
+pub(crate) fn containers_of(stored: &Object) -> Vec<&ContainerSpec> {
+    match &stored.object {
+        Some(object::Object::Task(task)) => task.container().into_iter().collect(),
+        _ => service_specs_of(stored).into_iter().filter_map(ServiceSpec::container).collect(),
+    }
 }
 
 /// An object uses a feature that the cluster version does not allow yet.
@@ -110,7 +143,7 @@ fn without_history(stored: &Object) -> Object {
 mod tests {
     use super::*;
     use crate::object::Stored;
-    use crate::{NetworkAttachmentConfig, Revision, Service, ServiceSpec, TaskSpec};
+    use crate::{NetworkAttachmentConfig, Revision, TaskSpec};
 
     /// Treats the networks of a service as a new feature.
     const GATE: Gate = Gate {

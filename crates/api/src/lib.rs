@@ -51,6 +51,7 @@ pub mod replica_data;
 pub mod restart_deadline;
 pub mod runtime;
 pub mod schedule;
+pub mod task_check;
 pub mod userns;
 pub mod verification;
 pub mod volume;

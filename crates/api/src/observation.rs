@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use crate::readiness::{ContainerPort, ContainerPorts, MAX_CHECKED_PORTS, MAX_REQUESTS};
+use crate::task_check::{MAX_CHECKS, MAX_NAME_LEN};
 use crate::{ListeningSockets, Task, TaskObservations};
 
 /// Maximum number of sockets, mounts or names in the observations of a task.
@@ -23,6 +24,10 @@ impl TaskObservations {
         if self.unresponsive_mount.len() > MAX_ITEM_LEN {
             self.unresponsive_mount.clear();
         }
+
+        let checks = std::mem::take(&mut self.checks).into_iter();
+        self.checks =
+            checks.filter(|(name, _)| name.len() <= MAX_NAME_LEN).take(MAX_CHECKS).collect();
 
         if let Some(data) = &mut self.data {
             data.truncate();

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::feature_gate::Gate;
-use crate::generated::{Object, Schedule, Service, ServiceSpec, object};
+use crate::feature_gate::{Gate, service_specs_of};
+use crate::generated::{Object, Schedule};
 use crate::time::to_std;
 use crate::version::MinorVersion;
 
@@ -16,29 +16,8 @@ pub const GATE: Gate = Gate {
 };
 
 fn count_uses(stored: &Object) -> usize {
-    match &stored.object {
-        Some(object::Object::Service(service)) => count_limits(specs_of(service)),
-        Some(object::Object::StackManifest(manifest)) => {
-            count_limits(manifest.services.iter().flat_map(specs_of))
-        }
-        Some(object::Object::StackMigration(migration)) => {
-            count_limits(migration.services.iter().flat_map(|service| &service.spec))
-        }
-        Some(object::Object::Cluster(cluster)) => {
-            let registries = cluster.keys.iter().flat_map(|keys| keys.registries.values());
-            count_limits(registries.flat_map(|registry| &registry.spec))
-        }
-        _ => 0,
-    }
-}
-
-fn specs_of(service: &Service) -> impl Iterator<Item = &ServiceSpec> {
-    let history = service.history.iter().flat_map(|revision| &revision.spec);
-    service.spec.iter().chain(&service.previous_spec).chain(history)
-}
-
-fn count_limits<'a>(specs: impl Iterator<Item = &'a ServiceSpec>) -> usize {
-    specs.flat_map(|spec| &spec.schedule).filter(|schedule| schedule.timeout.is_some()).count()
+    let schedules = service_specs_of(stored).into_iter().flat_map(|spec| &spec.schedule);
+    schedules.filter(|schedule| schedule.timeout.is_some()).count()
 }
 
 impl Schedule {

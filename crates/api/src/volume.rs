@@ -2,15 +2,17 @@
 
 use std::time::Duration;
 
+use crate::feature_gate::{Gate, containers_of};
 use crate::generated::{
     Backup, BackupConsistency, CopyRef, InventoryStatus, LastRefresh, Node, NodeAvailability,
-    NodeSpec, RecentNode, RecentNodes, RetainedCopy, Volume, VolumeAssignment, VolumeBinding,
-    VolumeCondition, VolumeOperation, VolumeOperationKind, VolumePhase, VolumeStage,
+    NodeSpec, Object, RecentNode, RecentNodes, RetainedCopy, Volume, VolumeAssignment,
+    VolumeBinding, VolumeCondition, VolumeOperation, VolumeOperationKind, VolumePhase, VolumeStage,
 };
 use crate::id::Id;
 use crate::object::Stored;
 use crate::size::format_decimal;
 use crate::time::UnixTime;
+use crate::version::MinorVersion;
 
 /// Maximum number of entries in `Node.volumes`.
 pub const MAX_LOCAL_VOLUMES: usize = 256;
@@ -29,6 +31,24 @@ pub const UNCONFIRMED_RECOVERY_LABEL: &str = "swarm.unconfirmed-recovery";
 /// Label that the leader sets on a manager if a node has seen changes that the managers have lost.
 /// Its value is the name of that node. Outdated copies do not expire until an admin removes it.
 pub const CLUSTER_REVERTED_LABEL: &str = "swarm.cluster-reverted";
+/// Volume label with the behavior on node loss: `wait` (the default), `recreate` or [`REBUILD`].
+pub const NODE_LOSS_LABEL: &str = "swarm.on-node-loss";
+/// Value of [`NODE_LOSS_LABEL`] for a volume whose data the other replicas have too.
+pub const REBUILD: &str = "rebuild";
+
+/// An older manager would wait for the lost node, and reject the next update of the service.
+pub const REBUILD_GATE: Gate = Gate {
+    name: "x-on-node-loss: rebuild",
+    since: MinorVersion::FIRST.next(),
+    fields: &[],
+    count_uses: count_rebuilt_mounts,
+};
+
+fn count_rebuilt_mounts(stored: &Object) -> usize {
+    let mounts = containers_of(stored).into_iter().flat_map(|container| &container.mounts);
+    let policies = mounts.filter_map(|mount| mount.volume_labels.get(NODE_LOSS_LABEL));
+    policies.filter(|policy| *policy == REBUILD).count()
+}
 
 impl NodeSpec {
     /// Sets whether a drain of the node is for maintenance.

@@ -26,6 +26,7 @@ pub fn core_checks() -> Checks<View> {
     checks.add(swarm_control::service::problems::JobRuns);
     checks.add(swarm_control::service::problems::Deployments);
     checks.add(swarm_control::service::symptoms::Applications);
+    checks.add(swarm_control::service::task_checks::TaskChecks);
     checks.add(swarm_control::stack::problems::FailedRevisions);
     checks.add(swarm_control::stack::problems::Rollbacks);
     checks.add(swarm_control::stack::problems::Quotas);

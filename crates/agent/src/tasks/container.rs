@@ -5,6 +5,7 @@
 //! a restart.
 
 mod access;
+mod checks;
 mod create;
 mod device_volumes;
 mod docker_sockets;
@@ -65,6 +66,7 @@ use crate::volumes::Volumes;
 
 pub use self::docker_sockets::DockerSockets;
 
+use self::checks::Verdicts;
 use self::create::CreateError;
 pub use self::error::SpecError;
 use self::observe::Observer;
@@ -167,6 +169,7 @@ struct ContainerController {
     /// Names of the volumes that did not exist and were created empty for this task.
     created_volumes: Mutex<BTreeSet<String>>,
     observer: Mutex<Observer>,
+    verdicts: watch::Sender<Verdicts>,
     /// Set if the task was stopped although it may still have had clients.
     drain_error: Mutex<Option<DrainError>>,
 }
@@ -177,6 +180,7 @@ impl ContainerController {
         let is_post_start_pending =
             task.container().is_some_and(|spec| !spec.post_start.is_empty());
         let progress = Progress { is_post_start_pending, ..Progress::default() };
+        let verdicts = task.observations().map(|observed| observed.checks.clone());
 
         Self {
             node,
@@ -188,6 +192,7 @@ impl ContainerController {
             is_restarted: AtomicBool::default(),
             created_volumes: Mutex::default(),
             observer: Mutex::new(Observer::resume(task)),
+            verdicts: watch::Sender::new(verdicts.unwrap_or_default()),
             drain_error: Mutex::default(),
         }
     }
@@ -232,6 +237,7 @@ impl TaskController for ContainerController {
     fn restart(&self) -> BoxFuture<'_, Result<(), StepError>> {
         Box::pin(async move {
             self.is_restarted.store(true, Ordering::SeqCst);
+            self.verdicts.send_modify(Verdicts::clear);
             self.restart_container().await?;
             self.start().await
         })
@@ -276,7 +282,9 @@ impl TaskController for ContainerController {
             }
 
             self.run_post_start(&container).await?;
-            self.wait_until_ready(&container).await
+            self.wait_until_ready(&container).await?;
+            self.run_traffic_checks(&container.id).await;
+            Ok(())
         })
     }
 
@@ -301,6 +309,7 @@ impl TaskController for ContainerController {
                 exit = engine.wait(&container.id) => return Ok(to_exit(&exit?)),
                 () = unhealthy => self.unhealthy_message(),
                 reason = self.joined_container_exit(&container) => reason,
+                never = Box::pin(self.repeat_checks(&container.id)) => match never {},
             };
 
             self.stop(&container).await?;
@@ -366,7 +375,12 @@ impl TaskController for ContainerController {
         reported: Option<TaskObservations>,
     ) -> BoxFuture<'_, Option<TaskObservations>> {
         Box::pin(async move {
-            self.sample_until_changed(reported).await;
+            let verdicts = reported.as_ref().map(|observed| observed.checks.clone());
+            let verdicts = verdicts.unwrap_or_default();
+            tokio::select! {
+                () = self.verdicts_changed(&verdicts) => {}
+                () = self.sample_until_changed(reported) => {}
+            }
             self.current_observations()
         })
     }

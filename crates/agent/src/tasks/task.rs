@@ -85,7 +85,7 @@ pub struct TaskActor {
 enum Event {
     Exited(Result<Exit, StepError>),
     Attached(Result<(), StepError>),
-    Observed(Option<TaskObservations>),
+    Observed(Option<Box<TaskObservations>>),
 }
 
 impl TaskActor {
@@ -351,14 +351,14 @@ impl TaskActor {
                     biased;
                     result = &mut wait => Event::Exited(result),
                     result = attach(&*controller, networks) => Event::Attached(result),
-                    observations = observed, if may_observe => Event::Observed(observations),
+                    observations = observed, if may_observe => Event::Observed(observations.map(Box::new)),
                 }
             };
             match self.unless_interrupted(next).await {
                 Some(Event::Exited(result)) => break result,
                 Some(Event::Attached(result)) => self.handle_attach_result(result).await,
                 Some(Event::Observed(observations)) => {
-                    self.status.observations = observations;
+                    self.status.observations = observations.map(|boxed| *boxed);
                     self.report();
                 }
                 None if self.should_stop() => return,

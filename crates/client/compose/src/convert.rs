@@ -28,6 +28,7 @@ mod route;
 mod service;
 mod sops;
 mod start_order;
+mod task_check;
 mod variable_file;
 mod volume_policy;
 

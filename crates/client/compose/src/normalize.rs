@@ -30,6 +30,8 @@ impl Normalizer<'_> {
 
 /// Key in a rule's path that matches every item of a list.
 const EACH_ITEM: &str = "[]";
+/// Key in a rule's path that matches every entry of a map.
+const EACH_ENTRY: &str = "*";
 
 /// Service keys that support short syntax, with their normalization functions.
 const SERVICE_RULES: &[(&[&str], NormalizeFn)] = &[
@@ -59,6 +61,7 @@ const SERVICE_RULES: &[(&[&str], NormalizeFn)] = &[
     (&["post_start", EACH_ITEM, "environment"], pairs_to_map),
     (&["pre_stop", EACH_ITEM, "command"], split_command),
     (&["pre_stop", EACH_ITEM, "environment"], pairs_to_map),
+    (&["x-checks", EACH_ENTRY, "command"], split_command),
     (&["healthcheck", "test"], healthcheck_test_to_list),
     (&["ports"], port::normalize),
     (&["volumes"], mount::normalize),
@@ -109,6 +112,11 @@ fn apply_rule(
         let Value::List(items) = &mut node.value else { return };
         for item in items {
             apply_rule(item, rest, path, rule, normalizer);
+        }
+    } else if *first == EACH_ENTRY {
+        let Value::Map(entries) = &mut node.value else { return };
+        for entry in entries {
+            apply_rule(&mut entry.node, rest, &join_path(path, &entry.key), rule, normalizer);
         }
     } else if let Some(child) = node.get_mut(first) {
         apply_rule(child, rest, &join_path(path, first), rule, normalizer);

@@ -34,9 +34,10 @@ pub(crate) fn group(problem: &Problem) -> Option<EventType> {
 impl<'a> Finding<'a> {
     pub fn new(problem: &'a Problem) -> Self {
         let name = group(problem).map_or(problem.code.as_str(), |group| group.name());
-        let object = match problem.object_id() {
-            "" => format!("{}/{}", problem.node_id, problem.subject()),
-            id => id.to_owned(),
+        let object = match (problem.object_id(), problem.part.as_str()) {
+            ("", _) => format!("{}/{}", problem.node_id, problem.subject()),
+            (id, "") => id.to_owned(),
+            (id, part) => format!("{id}/{part}"),
         };
 
         Self {

@@ -41,6 +41,7 @@ mod rollback_target;
 mod rpc;
 mod secret_variables;
 pub mod symptoms;
+pub mod task_checks;
 mod validate;
 pub(crate) mod warnings;
 

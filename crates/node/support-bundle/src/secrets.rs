@@ -138,6 +138,7 @@ impl SecretValues {
             self.add_all(&hook.command);
         }
         self.add_all(spec.healthcheck.iter().flat_map(|check| &check.test));
+        self.add_all(spec.checks.iter().flat_map(|check| &check.command));
         self.add_options(spec.mounts.iter().flat_map(|mount| mount.volume_driver_opts.values()));
     }
 

@@ -158,8 +158,8 @@ struct Source {
     kinds: &'static [Kind],
     /// Held by the thread of a check, so that one that hangs does not take a thread in every run.
     running: Arc<tokio::sync::Mutex<()>>,
-    /// Time of the first observation, by code, subject and occurrence.
-    first_seen: Mutex<HashMap<[String; 3], UnixTime>>,
+    /// Time of the first observation, by code, subject, part and occurrence.
+    first_seen: Mutex<HashMap<[String; 4], UnixTime>>,
 }
 
 impl Source {
@@ -185,7 +185,12 @@ impl Source {
         // again, it must keep its start time.
         let mut current = if failure.is_some() { first_seen.clone() } else { HashMap::new() };
         for problem in report.problems.iter_mut().filter(|problem| problem.started_at.is_none()) {
-            let key = [problem.code.clone(), problem.subject(), problem.occurrence.clone()];
+            let key = [
+                problem.code.clone(),
+                problem.subject(),
+                problem.part.clone(),
+                problem.occurrence.clone(),
+            ];
             let started_at = first_seen.get(&key).copied().unwrap_or(now);
             problem.started_at = Some(started_at.into());
             current.insert(key, started_at);

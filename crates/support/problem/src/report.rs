@@ -75,6 +75,12 @@ impl Entry<'_> {
         self
     }
 
+    /// Names the part of the object that has the problem, so that the parts are notified separately.
+    pub fn part(self, part: &str) -> Self {
+        part.clone_into(&mut self.0.part);
+        self
+    }
+
     /// Sets the cause for support bundles and notifications, if the real one quotes commands, files
     /// or their output.
     pub fn redacted(self, cause: impl Into<String>) -> Self {

@@ -144,6 +144,7 @@ impl ContainerController {
     /// Returns the latest observations, or `None` if there is nothing to report.
     pub(super) fn current_observations(&self) -> Option<TaskObservations> {
         let mut observations = self.observer.lock().current.clone();
+        observations.checks.clone_from(&self.verdicts.borrow());
         if let Some(container) = self.find_container() {
             observations.health_checked = container.health != HealthState::None;
             if let Phase::Exited(exit) = container.phase {

@@ -44,6 +44,7 @@ objects! {
         docker_socket: Extension<Name<DockerSocket>> [omitempty],
         post_start: Extension<Vec<Hook>> [omitempty],
         pre_stop: Extension<Vec<Hook>> [omitempty],
+        checks: Extension<Vec<TaskCheck>> [omitempty],
         host_access: Extension<ZeroIsUnset<HostAccess>> [omitempty],
         domainname: Extension<String> [omitempty],
         annotations: Extension<StringMap> [omitempty],
@@ -112,6 +113,18 @@ objects! {
         dir: String [omitempty],
         env: Vec<String> [omitempty],
         timeout: Option<Nanos> [omitempty],
+    }
+
+    /// A periodic command that withholds traffic or reports a problem. Docker services do not
+    /// support these.
+    pub struct TaskCheck mirrors api::TaskCheck {
+        name: String,
+        command: Vec<String>,
+        interval: Option<Nanos> [omitempty],
+        timeout: Option<Nanos> [omitempty],
+        traffic: bool [omitempty],
+        problem: String [omitempty],
+        remedy: String [omitempty],
     }
 
     /// The health check of a container.

@@ -71,6 +71,7 @@ fn inherit_container(container: &mut ContainerSpec, stored: ContainerSpec) {
     container.docker_socket.inherit(stored.docker_socket);
     container.post_start.inherit(stored.post_start);
     container.pre_stop.inherit(stored.pre_stop);
+    container.checks.inherit(stored.checks);
     container.host_access.inherit(stored.host_access);
     container.domainname.inherit(stored.domainname);
     container.annotations.inherit(stored.annotations);

@@ -87,6 +87,7 @@ fn extension_fields() -> Vec<(&'static str, Value, Value)> {
         ("/TaskTemplate/Networks/0/IPv4Address", json!("10.0.0.5"), json!("")),
         ("/TaskTemplate/Networks/0/IPv6Address", json!("fd00::5"), json!("")),
         ("/TaskTemplate/ContainerSpec/PostStart", json!([{"Command": ["a"]}]), json!([])),
+        ("/TaskTemplate/ContainerSpec/Checks", json!([{"Name": "a", "Command": ["c"]}]), json!([])),
         ("/TaskTemplate/ContainerSpec/PreStop", json!([{"Command": ["b"]}]), json!([])),
         ("/TaskTemplate/ContainerSpec/Privileges/AppArmor/Profile", json!("web"), json!("")),
     ]

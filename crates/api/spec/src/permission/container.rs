@@ -67,6 +67,8 @@ pub(super) fn needs(container: &ContainerSpec) -> Vec<Need> {
         mounts,
         post_start,
         pre_stop,
+        // They run with the rights of the container.
+        checks: _,
         secrets,
         configs,
         hosts: _,

@@ -1,5 +1,5 @@
 //! The *values* of a service, which can hold a password: its environment, its arguments, the
-//! commands of its health check, hooks and backups, and the request headers that its routes set.
+//! commands of its checks, hooks and backups, and the request headers that its routes set.
 //!
 //! A redacted spec is still valid, so a client can change its other fields and write it back.
 //! [`restore`] then puts the stored values in place, and never lets [`REDACTED`] replace one.
@@ -38,6 +38,7 @@ pub(super) fn has_any(container: &ContainerSpec) -> bool {
     let ContainerSpec { env, command, args, healthcheck, mounts, .. } = container;
     [env, command, args].iter().any(|list| !list.is_empty())
         || healthcheck.is_some()
+        || !container.checks.is_empty()
         || container.hooks().next().is_some()
         || mounts.iter().any(|mount| !mount.volume_labels.is_empty())
 }
@@ -50,6 +51,9 @@ pub(super) fn redact_container(container: &mut ContainerSpec) {
 
     if let Some(check) = &mut container.healthcheck {
         redact_health_test(&mut check.test);
+    }
+    for check in &mut container.checks {
+        redact_command(&mut check.command);
     }
     for mount in &mut container.mounts {
         redact_volume_labels(&mut mount.volume_labels);
@@ -126,6 +130,12 @@ pub fn restore(spec: &mut ServiceSpec, stored: Option<&ServiceSpec>) -> Result<(
     if let Some(check) = &mut container.healthcheck {
         let stored = stored.healthcheck.as_ref().map_or(&[][..], |check| check.test.as_slice());
         restore_words("the health check", &mut check.test, stored, redact_health_test)?;
+    }
+    for check in &mut container.checks {
+        let stored = stored.checks.iter().find(|other| other.name == check.name);
+        let stored = stored.map_or(&[][..], |other| other.command.as_slice());
+        let setting = format!("check {}", check.name);
+        restore_words(&setting, &mut check.command, stored, redact_command)?;
     }
     container.mounts.iter_mut().try_for_each(|mount| restore_volume_labels(mount, &stored.mounts))
 }
@@ -232,7 +242,7 @@ fn container_mut(spec: &mut ServiceSpec) -> Option<&mut ContainerSpec> {
 
 #[cfg(test)]
 mod tests {
-    use swarm_api::{HealthConfig, TaskSpec};
+    use swarm_api::{HealthConfig, TaskCheck, TaskSpec};
 
     use super::*;
 
@@ -256,6 +266,7 @@ mod tests {
             }),
             post_start: vec![hook("first hunter2"), hook("second hunter2")],
             pre_stop: vec![Hook { env: words("KEY=hunter2"), ..hook("stop") }],
+            checks: vec![TaskCheck { command: words("probe hunter2"), ..TaskCheck::default() }],
             mounts: vec![mount],
             ..ContainerSpec::default()
         };

@@ -37,6 +37,7 @@ impl<'a> Converter<'a> {
             healthcheck: self.healthcheck(service),
             post_start: self.hooks(service, "post_start"),
             pre_stop: self.hooks(service, "pre_stop"),
+            checks: self.task_checks(service),
             ulimits: self.ulimits(service),
             dns: self.dns(service),
             privileges: self.privileges(service),

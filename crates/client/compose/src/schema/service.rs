@@ -374,6 +374,20 @@ pub const SERVICE_KEYS: &[Key] = &[
         "copies the named volumes and bind mounts of another service of the stack",
     ),
     supported_with_note(
+        "services.*.x-checks",
+        "[checks](how-to/checks.md) that withhold traffic or report a problem, by name",
+    ),
+    supported("services.*.x-checks.*"),
+    supported("services.*.x-checks.*.command"),
+    supported_with_note("services.*.x-checks.*.interval", "30s by default, or 1s with traffic"),
+    supported_with_note("services.*.x-checks.*.timeout", "10s by default"),
+    supported_with_note(
+        "services.*.x-checks.*.traffic",
+        "the task gets new connections only while the check passes",
+    ),
+    supported_with_note("services.*.x-checks.*.problem", "the meaning of a failure"),
+    supported_with_note("services.*.x-checks.*.remedy", "the instruction for the problem"),
+    supported_with_note(
         "services.*.x-on-node-loss",
         "the default for the service's named volumes, except those with `x-backup`",
     ),

@@ -180,6 +180,9 @@ services:
       - {command: a b, user: u, privileged: true, working_dir: /w, environment: [A=1], x-timeout: 1m}
     pre_stop:
       - {command: [a], user: u, privileged: true, working_dir: /w, environment: {A: "1"}, x-timeout: 1s}
+    x-checks:
+      a: {command: a b, interval: 2s, timeout: 3s, traffic: true}
+      b: {command: [b], problem: p, remedy: r}
   limited:
     image: i
     annotations: [a=b]

@@ -288,6 +288,9 @@ fn write_container(out: &mut PrettyOutput, container: &ContainerSpec) {
     for hook in &container.pre_stop {
         out.line(" Pre-stop", hook.command.join(" "));
     }
+    for check in &container.checks {
+        out.line(" Check", format!("{}: {}", check.name, check.command.join(" ")));
+    }
 
     if !container.mounts.is_empty() {
         out.0.push("Mounts:".into());

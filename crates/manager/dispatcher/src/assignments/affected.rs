@@ -16,8 +16,8 @@ use swarm_orchestrator::lease;
 use swarm_raft_store::{Action, Change, View};
 
 use crate::assignments::endpoint::{
-    attachments, has_static_address, is_open_but_unready, is_ready, is_routable, is_starting,
-    service_networks,
+    attachments, has_container, has_static_address, is_open_but_unready, is_ready, is_routable,
+    is_starting, service_networks,
 };
 use crate::assignments::http::HttpChanges;
 use crate::assignments::http_settings::{excluded_domains, is_proxy_node};
@@ -378,6 +378,8 @@ struct RoutingState<'a> {
     is_ready: bool,
     is_starting: bool,
     is_open_but_unready: bool,
+    /// A task whose traffic is withheld is never ready or starting, but its hostname resolves.
+    has_container: bool,
     canary: bool,
     networks: &'a [NetworkAttachment],
 }
@@ -392,6 +394,7 @@ impl<'a> RoutingState<'a> {
             is_ready: is_ready(view, task),
             is_starting: is_starting(view, task),
             is_open_but_unready: is_open_but_unready(view, task),
+            has_container: has_container(view, task),
             canary: task.canary,
             networks: &task.networks,
         })

@@ -2,7 +2,8 @@
 //! all nodes and computed once.
 //!
 //! A task is a backend while it is *routable*: its address is valid. A backend is *starting* once
-//! its container has started, and *ready* while it accepts requests.
+//! its container has started, and *ready* while it accepts requests. It is neither while a traffic
+//! check withholds connections, even if no other task remains.
 //!
 //! A node that is down may have lost only its daemon or its connection to the managers. If its task
 //! is not being replaced, for example because of a volume, that task is the *last resort*: it
@@ -455,12 +456,18 @@ pub(crate) fn is_ready(view: &View, task: &Task) -> bool {
         && view.get::<Service>(task.service_id()).is_some();
     task.state() == TaskState::Running
         && !is_withdrawn
+        && task.withholding_check().is_none()
         && task.status.as_ref().is_none_or(|status| !status.stopping)
         && !is_node_down(view, task)
 }
 
 /// Returns whether the task was serving when its node went down, and is not being replaced.
 pub(crate) fn is_last_resort(view: &View, task: &Task) -> bool {
+    stays_on_down_node(view, task) && task.withholding_check().is_none()
+}
+
+/// Returns whether the task was running when its node went down, and is not being replaced.
+fn stays_on_down_node(view: &View, task: &Task) -> bool {
     task.state() == TaskState::Running
         && task.should_run()
         && !task.canary
@@ -470,9 +477,9 @@ pub(crate) fn is_last_resort(view: &View, task: &Task) -> bool {
 
 /// Returns whether the task has a container. Includes stopping tasks, so that their names still
 /// resolve.
-fn has_container(view: &View, task: &Task) -> bool {
+pub(crate) fn has_container(view: &View, task: &Task) -> bool {
     let has_started = (TaskState::Starting..=TaskState::Running).contains(&task.state());
-    (has_started && !is_node_down(view, task)) || is_last_resort(view, task)
+    (has_started && !is_node_down(view, task)) || stays_on_down_node(view, task)
 }
 
 /// Returns whether the container has started and run its hooks, but is not yet healthy or
@@ -481,6 +488,7 @@ pub(crate) fn is_starting(view: &View, task: &Task) -> bool {
     task.state() == TaskState::Starting
         && task.status.as_ref().is_none_or(|status| !status.post_start_pending)
         && task.desired_state() < TaskState::Shutdown
+        && task.withholding_check().is_none()
         && !is_node_down(view, task)
 }
 

@@ -135,6 +135,47 @@ fn backends_exclude_stopping_tasks_and_nodes_that_are_down() {
 }
 
 #[test]
+fn only_tasks_that_pass_their_traffic_check_get_connections() {
+    let (mut world, mut cache) = (World::new(&["a"]), HttpCache::default());
+    world.create_service("web", 2, |spec| spec.routes = vec![HttpRoute::default()]);
+    world.converge();
+    let ids: Vec<String> = world.tasks("web").into_iter().map(|task| task.id).collect();
+
+    let report = |id: &str, verdict: Option<bool>| {
+        world.edit::<Task>(id, |task| {
+            let mut spec = task.spec.as_deref().unwrap().clone();
+            let check =
+                swarm_api::TaskCheck { name: "lead".into(), traffic: true, ..Default::default() };
+            spec.container.as_mut().unwrap().checks = vec![check];
+            task.spec = Some(spec.into());
+
+            let observations = task.status.as_mut().unwrap().observations.get_or_insert_default();
+            observations.checks = verdict.iter().map(|passes| ("lead".into(), *passes)).collect();
+        });
+    };
+    let mut assert_serving = |expected: &[String]| {
+        let backends = assigned(&mut cache, &world, "a").unwrap().backends;
+        assert_eq!(Vec::from_iter(backends.into_iter().map(|backend| backend.task_id)), expected);
+
+        let endpoints = crate::service_endpoints(&world.store.view(), &world.get_service("web"));
+        let eligible = endpoints[0].backends.iter().filter(|task| task.ready || task.starting);
+        assert_eq!(Vec::from_iter(eligible.map(|backend| backend.task_id.clone())), expected);
+        assert_eq!(endpoints[0].backends.len(), 2);
+    };
+
+    report(&ids[0], Some(true));
+    report(&ids[1], None);
+    assert_serving(&ids[..1]);
+    report(&ids[0], Some(false));
+    assert_serving(&[]);
+    report(&ids[1], Some(true));
+    assert_serving(&ids[1..]);
+
+    world.set_node_state("a", swarm_api::NodeState::NodeDown);
+    assert_serving(&ids[1..]);
+}
+
+#[test]
 fn unready_task_with_an_open_port_serves_only_without_a_ready_task() {
     let (mut world, mut cache) = (World::unversioned(&["a"]), HttpCache::default());
     world.create_service("web", 3, |spec| spec.routes = vec![HttpRoute::default()]);

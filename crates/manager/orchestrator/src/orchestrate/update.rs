@@ -218,10 +218,14 @@ impl<'s> RollingUpdate<'s> {
             self.stop_replaced_tasks(pass, slots.iter().zip(&phases), stop_first_capacity);
 
         // Update slots with earlier failures last, so that they do not block the rest. Among
-        // equals, update non-running slots first.
+        // equals, update non-running slots first, and then those that get no traffic, so that the
+        // leader of a replicated application changes only once.
         let (abandoned, mut outdated): (Vec<&SlotUpdate>, Vec<&SlotUpdate>) =
             slots.iter().filter(|slot| slot.needs_update).partition(|slot| slot.is_abandoned());
-        outdated.sort_by_key(|slot| (slot.failure_count(), slot.is_old_task_running()));
+        outdated.sort_by_key(|slot| {
+            let is_withheld = slot.old_tasks.iter().any(|task| task.withholding_check().is_some());
+            (slot.failure_count(), slot.is_old_task_running(), !is_withheld)
+        });
         let in_progress_count = phases.iter().filter(|phase| phase.is_in_progress()).count();
         for slot in outdated.iter().take(self.parallelism().saturating_sub(in_progress_count)) {
             self.start_slot_update(pass, slot, wakeup);

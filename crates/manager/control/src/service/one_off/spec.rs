@@ -188,6 +188,7 @@ fn apply_command(container: &mut ContainerSpec, source: &Service, request: &RunO
         Some(HealthConfig { test: vec!["NONE".into()], ..HealthConfig::default() });
     container.post_start.clear();
     container.pre_stop.clear();
+    container.checks.clear();
 
     let kept = [stack::NAMESPACE_LABEL, one_off::DEBUGGED_TASK_LABEL];
     container.labels.retain(|key, _| kept.contains(&key.as_str()));

@@ -22,6 +22,7 @@ pub fn check(container: &ContainerSpec) -> Result<(), ApiError> {
     check_mounts(&container.mounts)?;
     check_file_targets(container)?;
     check_hook_counts(container)?;
+    task_check::validate(&container.checks).map_err(invalid)?;
     check_healthcheck(container.healthcheck.as_ref())?;
     if let Some(privileges) = &container.privileges {
         privileges.check().map_err(invalid)?;
