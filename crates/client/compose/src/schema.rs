@@ -125,7 +125,8 @@ const TOP_LEVEL_KEYS: &[Key] = &[
     supported_with_note(
         "volumes.*.x-on-node-loss",
         "`wait` (the default) keeps a stateful task pending while its volume is unavailable; \
-         `recreate` starts it on another node with an empty volume",
+         `recreate` starts it on another node with an empty volume; `rebuild` does so after five \
+         minutes, if most replicas run",
     ),
     supported_with_note("volumes.*.x-backup", "see [volumes](how-to/backups.md#schedule-backups)"),
     supported_with_note("volumes.*.x-backup.target", "the name of a backup target"),

@@ -150,7 +150,7 @@ async fn data_that_the_tasks_no_longer_use_is_not_backed_up() {
 async fn rejects_invalid_policies() {
     let context = cluster().await;
     for (options, expected) in [
-        ("volume-label=swarm.on-node-loss=maybe", "expected wait or recreate"),
+        ("volume-label=swarm.on-node-loss=maybe", "expected wait, recreate or rebuild"),
         ("volume-label=swarm.backup.schedule=daily", "invalid schedule"),
         (
             "volume-label=swarm.backup.verify=* * * * *,volume-label=swarm.backup.timezone=X",

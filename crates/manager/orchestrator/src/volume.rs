@@ -26,6 +26,7 @@
 //!   run there.
 //! - `standby` places the standby copy and schedules its passes, and `failover` switches to it.
 //!   `planned_absence` determines when a failover must wait for the volume's node instead.
+//! - `rebuild` gives up the volume of a lost node if the other replicas have its data.
 //! - `snapshot` makes the nodes capture the volumes of a stack at one instant.
 //! - `recovery` determines the nodes to wait for after a recovery of the cluster.
 //! - `returned_node` finds the volumes of a node that has joined again, or was reverted.
@@ -44,6 +45,7 @@ pub mod host_directory;
 pub(crate) mod locate;
 mod operation;
 pub mod planned_absence;
+pub(crate) mod rebuild;
 pub mod recovery;
 pub mod remedy;
 pub(crate) mod replace;
@@ -87,6 +89,7 @@ pub(crate) fn reconcile_volumes(
             services.extend(anonymous::service_id(pass, volume));
             // A pending task is tried again when the wait for the volume's node ends.
             anonymous::is_lost(pass, volume, &mut wakeup);
+            services.extend(rebuild::waiting_services(pass, volume, &mut wakeup));
             if let Some(time) = retry::retry_time(volume, pass.now) {
                 wakeup.request_at(time);
             }

@@ -5,9 +5,9 @@
 use std::collections::BTreeMap;
 
 use swarm_api::BackupRetention;
+pub use swarm_api::volume::NODE_LOSS_LABEL;
+use swarm_api::volume::REBUILD;
 
-/// `wait` (the default) or `recreate`.
-pub const NODE_LOSS_LABEL: &str = "swarm.on-node-loss";
 /// Prefix of the backup labels.
 pub const BACKUP_PREFIX: &str = "swarm.backup.";
 /// Label whose only value, [`OFF`], states that an update ends the backups on purpose.
@@ -54,6 +54,8 @@ pub enum NodeLoss {
     Wait,
     /// The task starts on another node with an empty volume.
     Recreate,
+    /// Like `Wait`, until the other replicas can fill an empty volume on another node.
+    Rebuild,
 }
 
 /// Backup configuration of a volume. The managers validate the cron expressions and the time zone.
@@ -76,7 +78,7 @@ pub struct BackupPolicy {
 /// Error for an invalid volume label.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PolicyError {
-    #[error("invalid node loss policy {0:?}: expected wait or recreate")]
+    #[error("invalid node loss policy {0:?}: expected wait, recreate or rebuild")]
     NodeLoss(String),
     #[error("unknown label {0}: expected one of {list}", list = BACKUP_LABELS.join(", "))]
     UnknownLabel(String),
@@ -115,6 +117,7 @@ pub fn node_loss(labels: &BTreeMap<String, String>) -> Result<NodeLoss, PolicyEr
     match labels.get(NODE_LOSS_LABEL).map(String::as_str) {
         None | Some("wait") => Ok(NodeLoss::Wait),
         Some("recreate") => Ok(NodeLoss::Recreate),
+        Some(REBUILD) => Ok(NodeLoss::Rebuild),
         Some(other) => Err(PolicyError::NodeLoss(other.to_owned())),
     }
 }

@@ -53,7 +53,7 @@ impl<'a> Converter<'a> {
 
     /// Parses `x-on-node-loss` of a service or volume.
     pub fn node_loss(&mut self, view: &View<'a>) -> Option<&'static str> {
-        let choices = ["wait", RECREATE].map(|name| (name, name));
+        let choices = ["wait", RECREATE, swarm_api::volume::REBUILD].map(|name| (name, name));
         self.report.parse_field(view, NODE_LOSS_KEY, |value| value.choice(&choices))
     }
 

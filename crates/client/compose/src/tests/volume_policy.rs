@@ -53,7 +53,7 @@ fn converts_policies_to_labels_also_after_rendering() {
 #[test]
 fn rejects_invalid_policies_with_position() {
     for (volume, expected) in [
-        ("x-on-node-loss: never", "x-on-node-loss: must be one of wait, recreate"),
+        ("x-on-node-loss: never", "x-on-node-loss: must be one of wait, recreate, rebuild"),
         ("x-standby: {max-loss: 5s}", "x-standby: invalid max-loss"),
         ("x-backup: {keep: 3}", "x-backup: target is required"),
         ("x-backup: {to: a, target: b}", "x-backup.to: to is an alias of target"),

@@ -28,7 +28,7 @@ use crate::volume::host_directory::{self, Directory};
 use crate::volume::site::{
     Site, describe, fence_reason, find_site, pending_restart_node, resume_node,
 };
-use crate::volume::{anonymous, locate, recovery, replica};
+use crate::volume::{anonymous, locate, rebuild, recovery, replica};
 
 /// Leaves the choice of the node to the scheduler.
 const ANY_NODE: Option<&Id<Node>> = None;
@@ -129,13 +129,16 @@ impl StatefulScheduler<'_> {
         }
 
         let Some(spec) = task.spec.as_deref() else { return false };
-        let mut claims = managed_claims(pass, service, spec, task.slot);
+        let (rebuilt, mut claims): (Vec<Claim<'_>>, Vec<Claim<'_>>) =
+            managed_claims(pass, service, spec, task.slot)
+                .into_iter()
+                .partition(|claim| rebuild::is_due(pass, service, claim));
         let (lost, reachable): (Vec<&Volume>, Vec<&Volume>) = anonymous::of_replica(pass, task)
             .into_iter()
             .partition(|volume| anonymous::is_lost(pass, volume, &mut WakeupTime::default()));
         let lost: Vec<Volume> = lost.into_iter().cloned().collect();
         claims.extend(reachable.into_iter().map(anonymous::claim));
-        if claims.is_empty() && !replica::has_data(pass, service, task) {
+        if claims.is_empty() && rebuilt.is_empty() && !replica::has_data(pass, service, task) {
             return false;
         }
 
@@ -184,6 +187,10 @@ impl StatefulScheduler<'_> {
         for volume in &lost {
             anonymous::replace_lost(pass, volume.id());
             claims.push(anonymous::claim(volume));
+        }
+        for claim in rebuilt {
+            rebuild::abandon(pass, &claim);
+            claims.push(claim);
         }
         for claim in &claims {
             ensure_volume(pass, claim, &node_id);

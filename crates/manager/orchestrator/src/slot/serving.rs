@@ -103,7 +103,7 @@ impl AvailabilityGuard {
 }
 
 /// Returns the availability of the slot with these tasks.
-pub(super) fn slot_availability(
+pub(crate) fn slot_availability(
     pass: &Pass<'_>,
     service: &Service,
     tasks: &[&Task],

@@ -17,6 +17,7 @@ mod operations;
 mod placement;
 mod planned;
 mod property;
+mod rebuild;
 mod replica;
 mod sharing;
 mod snapshots;
