@@ -195,9 +195,12 @@ fn select(
     let schemes = [peer.info.scheme, client.scheme];
     let query = Query { host, path, headers: &head.headers, schemes };
     let route = match snapshot.routes.find(query) {
-        Ok(route) => protected_variant(snapshot, route, query).unwrap_or(route).clone(),
+        Ok(route) => route,
         Err(NoRoute::NotFound) => return Action::reject(StatusCode::NOT_FOUND),
         Err(NoRoute::AmbiguousPath) => return Action::reject(StatusCode::BAD_REQUEST),
+    };
+    let Some(route) = snapshot.protected_paths.select(route, query).cloned() else {
+        return Action::reject(StatusCode::FORBIDDEN);
     };
 
     if route.keeps_slashes
@@ -214,21 +217,6 @@ fn select(
     } else {
         Action::Forward(route)
     }
-}
-
-/// Returns the protected route of the same service that `query` matches if case is ignored, and that
-/// is more specific than `route`. Express and ASP.NET would serve `/ADMIN` as `/admin`.
-fn protected_variant<'a>(
-    snapshot: &'a Snapshot,
-    route: &Route,
-    query: Query<'_>,
-) -> Option<&'a Arc<Route>> {
-    let table = snapshot.protected_paths.as_ref()?;
-    let other = table.find(Query { path: &query.path.to_ascii_lowercase(), ..query }).ok()?;
-
-    // If the path matches as it is, the priorities have already decided against that route.
-    let is_variant = other.path.len() > route.path.len() && !query.path.starts_with(&*other.path);
-    (is_variant && other.service_name == route.service_name).then_some(other)
 }
 
 /// Returns the normalized form of `original` with its repeated slashes, if that has the same route.

@@ -5,7 +5,8 @@
 //! - [`proxy`]: the entry point, which applies a [`Config`] and serves listeners.
 //! - `server`, `limits`: client connections. `handler`: the stages of a request.
 //! - `request`: validation, normalization and forwarding headers.
-//! - `snapshot`, `routing`, `certificates`, `host_map`: the compiled configuration.
+//! - `snapshot`, `routing`, `protected_paths`, `certificates`, `host_map`: the compiled
+//!   configuration.
 //! - [`middleware`], [`access_log`]: the processing of a request between its route and its task.
 //! - `site`: sign-in for routes.
 //! - [`upstream`]: load balancing, retries and the connections to tasks.
@@ -32,6 +33,7 @@ pub mod metrics;
 pub mod middleware;
 pub mod process;
 pub mod program;
+mod protected_paths;
 pub mod protocol;
 pub mod proxy;
 mod request;

@@ -30,6 +30,7 @@ pub use chain::Chain;
 use chain::Resources;
 pub use error::CompileError;
 pub use forward_auth::AuthTarget;
+pub(crate) use rewrite::Rewrite;
 
 /// Number of cached chains below which unused entries are not removed.
 const MIN_SWEEP_SIZE: usize = 64;

@@ -140,6 +140,11 @@ impl<T: Clone> RouteTable<T> {
         Ok(target)
     }
 
+    /// Like [`Self::find`], but without the other interpretations of the path.
+    pub fn find_literal(&self, query: Query<'_>) -> Option<&T> {
+        self.best_match(query).map(|(_, target)| target)
+    }
+
     /// Returns the target for TLS connections to `server_name` if they must not be terminated.
     pub fn find_passthrough(&self, server_name: &str) -> Option<&T> {
         // The most specific host that handles TLS decides.

@@ -10,7 +10,8 @@ use crate::certificates::{CertificateLoader, Certificates, LoadError};
 use crate::client::Scheme;
 use crate::config::{Config, ConfigError};
 use crate::metrics::{RouteCounters, RouteLabels, RouteMetrics};
-use crate::middleware::{Chain, Chains};
+use crate::middleware::{Chain, Chains, Rewrite};
+use crate::protected_paths::ProtectedPaths;
 use crate::request::TrustedProxies;
 use crate::routing::RouteTable;
 use crate::site::Gate;
@@ -20,9 +21,7 @@ use crate::upstream::{Target, Upstreams};
 #[derive(Default)]
 pub struct Snapshot {
     pub routes: RouteTable<Arc<Route>>,
-    /// The routes that protect only some paths of their service, with their paths in lower case.
-    /// `None` if there are none.
-    pub protected_paths: Option<RouteTable<Arc<Route>>>,
+    pub protected_paths: ProtectedPaths,
     pub certificates: Certificates,
     pub trusted_proxies: TrustedProxies,
     /// The port of redirects to HTTPS, unless it is the default.
@@ -39,6 +38,9 @@ pub struct Route {
     pub keeps_slashes: bool,
     /// The path that the route matches.
     pub path: Box<str>,
+    pub rewrite: Rewrite,
+    /// The port of the tasks, or 0 if the route names none.
+    pub port: u32,
     pub chain: Option<Arc<Chain>>,
     pub target: Target,
     /// The service of forward authentication.
@@ -68,7 +70,7 @@ impl Compiler {
     ) -> Snapshot {
         let mut previous = std::mem::take(&mut self.counters);
         let mut routes = RouteTable::default();
-        let mut protected_paths: Option<RouteTable<_>> = None;
+        let mut protected_paths = ProtectedPaths::default();
 
         // All nodes must select the same route among those with equal precedence.
         let mut services: Vec<_> = config.services.iter().collect();
@@ -92,14 +94,8 @@ impl Compiler {
 
                 let target =
                     Arc::new(Route::new(service, route, compiled.chain, counters, upstreams));
-                let mut result = routes.insert(route, Arc::clone(&target));
-                if route.restricts_clients() && route.path.len() > 1 {
-                    let folded =
-                        HttpRoute { path: route.path.to_ascii_lowercase(), ..route.clone() };
-                    result =
-                        result.and(protected_paths.get_or_insert_default().insert(&folded, target));
-                }
-                if let Err(error) = result {
+                let inserted = routes.insert(route, Arc::clone(&target));
+                if let Err(error) = inserted.and(protected_paths.insert(route, &target)) {
                     errors.push(route_error(service, route, &error));
                 }
             }
@@ -136,12 +132,17 @@ impl Route {
             Box::new(upstreams.target(&auth.service_id, &route))
         });
 
+        let middleware = route.middleware.as_ref();
+        let rewrite = middleware.map(|spec| Rewrite::new(&spec.strip_prefixes, &spec.add_prefix));
+
         Self {
             service_name: service.service_name.as_str().into(),
             redirects_to_https: route.scheme() == RouteScheme::Redirect,
             is_passthrough: route.protocol() == BackendProtocol::TlsPassthrough,
             keeps_slashes: route.middleware.as_ref().is_some_and(|spec| spec.keep_slashes),
             path: route.path.as_str().into(),
+            rewrite: rewrite.unwrap_or_default(),
+            port: route.port,
             chain,
             target: upstreams.target(&service.service_id, route),
             auth_target,

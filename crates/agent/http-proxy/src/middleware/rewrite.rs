@@ -1,5 +1,7 @@
 //! Removal and addition of path prefixes.
 
+use std::borrow::Cow;
+
 use http::{HeaderName, HeaderValue, Request, Uri};
 use percent_encoding::percent_decode_str;
 
@@ -9,6 +11,7 @@ use crate::body::Body;
 const X_FORWARDED_PREFIX: HeaderName = HeaderName::from_static("x-forwarded-prefix");
 
 /// The path changes of one route. Prefixes are stored without a trailing slash.
+#[derive(Default)]
 pub struct Rewrite {
     strip_prefixes: Vec<String>,
     add_prefix: String,
@@ -34,8 +37,7 @@ impl Rewrite {
             return None;
         }
 
-        // A route can keep repeated slashes, which must not end up at the start of the path.
-        let mut target = [self.add_prefix.as_str(), "/", rest.trim_start_matches('/')].concat();
+        let mut target = self.join(rest);
         if let Some(query) = request.uri().query() {
             target.extend(["?", query]);
         }
@@ -52,6 +54,20 @@ impl Rewrite {
         Some(())
     }
 
+    /// Returns the path that a task receives for `path`.
+    pub fn forwarded_path<'a>(&self, path: &'a str) -> Cow<'a, str> {
+        match self.strip(path) {
+            Some((_, rest)) => self.join(rest).into(),
+            None if self.add_prefix.is_empty() => path.into(),
+            None => self.join(path).into(),
+        }
+    }
+
+    /// A route can keep repeated slashes, which must not end up at the start of the path.
+    fn join(&self, rest: &str) -> String {
+        [self.add_prefix.as_str(), "/", rest.trim_start_matches('/')].concat()
+    }
+
     /// Returns the first prefix that matches whole segments, and the remaining path. Stripping
     /// `/app` from `/appadmin` would bypass a route that protects `/app/admin`.
     fn strip<'a>(&'a self, path: &'a str) -> Option<(&'a str, &'a str)> {
@@ -65,7 +81,7 @@ impl Rewrite {
 /// Returns whether some servers would read a segment of the normalized `path` as `..`, and thus
 /// leave the added prefix.
 fn has_parent_segment(path: &str) -> bool {
-    let decoded: std::borrow::Cow<'_, [u8]> = percent_decode_str(path).into();
+    let decoded: Cow<'_, [u8]> = percent_decode_str(path).into();
     let mut segments = decoded.split(|byte| matches!(byte, b'/' | b'\\'));
     segments.any(|segment| segment == b".." || segment.starts_with(b"..;"))
 }

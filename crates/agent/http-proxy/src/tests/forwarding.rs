@@ -116,6 +116,51 @@ async fn no_spelling_of_a_path_bypasses_authentication() {
 }
 
 #[tokio::test]
+async fn no_rewrite_bypasses_a_protected_route() {
+    let backend = Backend::echo().await;
+    let rewriting = |path: &str, strip: &str, add: &str, allow: &[&str]| {
+        let middleware = HttpMiddleware {
+            strip_prefixes: strip.split_whitespace().map(str::to_owned).collect(),
+            add_prefix: add.into(),
+            allow: allow.iter().copied().map(str::to_owned).collect(),
+            ..HttpMiddleware::default()
+        };
+        HttpRoute { middleware: Some(middleware), ..route("a.test", path) }
+    };
+    let others = &["192.0.2.0/24"];
+    let routes = [
+        route("a.test", "/"),
+        rewriting("/admin", "", "", others),
+        rewriting("/ops/jobs", "/ops", "/internal", others),
+        rewriting("/version-1", "/version-1", "", &[]),
+        rewriting("/tools", "/tools", "/internal", &[]),
+        rewriting("/status", "", "/admin", &[]),
+    ];
+    let proxy = TestProxy::start(&config([service("a", backend.address, routes)]));
+
+    for path in [
+        "/version-1/admin",
+        "/version-1/Admin/users",
+        "/version-1/admin%2Fusers",
+        "/version-1/admin;x",
+        "/ADMIN;x",
+        "/internal/jobs",
+        "/tools/jobs/1",
+    ] {
+        assert_eq!(proxy.send(get("a.test", path)).await.status(), 403, "{path}");
+    }
+    assert!(backend.requests().is_empty());
+
+    for (path, expected) in [
+        ("/version-1/administrator", "GET /administrator"),
+        ("/tools/help", "GET /internal/help"),
+        ("/status", "GET /admin/status"),
+    ] {
+        assert_eq!(proxy.send(get("a.test", path)).await.body(), expected);
+    }
+}
+
+#[tokio::test]
 async fn request_has_exactly_one_host() {
     let backend = Backend::echo().await;
     let routes = [route("a.test", "/"), route("127.0.0.1", "/")];
