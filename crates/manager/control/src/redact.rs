@@ -77,13 +77,14 @@ fn redact_summary(summary: &mut VolumeSummary, client: Option<&ApiClient>) {
     }
 }
 
-/// Returns whether the caller may change the stack of a volume. Without a label, the name decides.
+/// Returns whether the caller may change the stack of a volume. Without a label, the name decides,
+/// unless it has the prefixes of several possible stacks.
 fn may_read_errors(client: Option<&ApiClient>, volume: &Volume) -> bool {
     let Some(client) = restricted_client(client) else { return true };
     match stack::namespace(volume.annotations.as_ref()) {
         "" => {
             let mut stacks = client.stacks.iter().filter(|own| client.may_change(own));
-            stacks.any(|own| stack::strip_prefix(volume.name(), own).is_some())
+            stacks.any(|own| stack::strip_prefix(volume.name(), own).is_some_and(|rest| !rest.contains('_')))
         }
         stack => client.may_change(stack),
     }

@@ -88,6 +88,7 @@ impl ControlContext {
     /// Adds the writes that follow from those of the handler, and then checks all of them.
     fn check_writes(&self, before: &View, tx: &mut Transaction) -> Result<(), ApiError> {
         stack::history::remove_orphaned(tx)?;
+        policy::volumes::reserve_names(tx)?;
         snapshot::before_update::prune(self, tx)?;
         snapshot::remove_unused_manifests(tx)?;
         let no_location = |_: &str| String::new();

@@ -8,12 +8,41 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Included, Unbounded};
 
+use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::*;
-use swarm_raft_store::View;
+use swarm_raft_store::{Transaction, View};
 use swarm_spec::volume::claim::literal_prefix;
 
 use crate::operator::ownership::{Stacks, may_have_prefix, named_volumes, stack_name};
+
+/// Maximum length of `Cluster.reserved_stacks`. Only admins can name a stack.
+const MAX_RESERVED_STACKS: usize = 4096;
+
+/// Records the stacks that could leave data behind under the prefix of another stack. The backups of
+/// `shop_db_data`, and its copies on nodes, outlive every object of the stack `shop_db`.
+pub fn reserve_names(tx: &mut Transaction) -> Result<(), ApiError> {
+    let mut stacks = BTreeSet::new();
+    for service in tx.changes::<Service>().filter_map(|(before, _)| before) {
+        let stack = stack_name(service);
+        if stack.contains('_') && named_volumes(service).any(|m| may_have_prefix(&m.source, stack))
+        {
+            stacks.insert(stack.to_owned());
+        }
+    }
+
+    let Some(cluster) = tx.view().cluster() else { return Ok(()) };
+    stacks.retain(|stack| !cluster.reserved_stacks.contains(stack));
+    if stacks.is_empty() {
+        return Ok(());
+    }
+
+    let mut cluster = cluster.clone();
+    cluster.reserved_stacks.extend(stacks);
+    let excess = cluster.reserved_stacks.len().saturating_sub(MAX_RESERVED_STACKS);
+    cluster.reserved_stacks.drain(..excess);
+    Ok(tx.update(cluster)?)
+}
 
 /// The volume names with the prefix of a stack that nevertheless do not belong to it.
 pub struct VolumeOwnership<'a> {
@@ -42,7 +71,10 @@ impl<'a> VolumeOwnership<'a> {
             }
         }
 
-        let nested_stacks = Stacks::from_view(view).nested_in(stack).collect();
+        let mut nested_stacks: Vec<&str> = Stacks::from_view(view).nested_in(stack).collect();
+        let reserved = view.cluster().into_iter().flat_map(|cluster| &cluster.reserved_stacks);
+        let removed = reserved.map(String::as_str).chain(view.all::<Stack>().map(Stack::name));
+        nested_stacks.extend(removed.filter(|other| stack::strip_prefix(other, stack).is_some()));
         Self { stack, nested_stacks, foreign }
     }
 

@@ -55,6 +55,23 @@ async fn new_stack_cannot_adopt_operator_names() {
 }
 
 #[tokio::test]
+async fn removed_stack_keeps_its_volume_names() {
+    let (root, ci) = root_and_operator(&["shop"]).await;
+    let mounting = |name: &str, stack: &str, volume: &str| {
+        let mut spec = stack_service(name, stack);
+        container_mut(&mut spec).mounts = vec![parse_mount(&format!("source={volume},target=/d"))];
+        spec
+    };
+    create_service(&root, mounting("shop_db_pg", "shop_db", "shop_db_data")).await.unwrap();
+    remove_service(&root, "shop_db_pg").await.unwrap();
+
+    let taken = mounting("shop_web", "shop", "shop_db_data");
+    assert_denied(create_service(&ci, taken).await, "volume shop_db_data");
+    let check = |name| operator::check_volume(ci.client.as_ref(), &root.store.view(), name);
+    assert!(check("shop_db_data").is_err() && check("shop_mq_data").is_ok());
+}
+
+#[tokio::test]
 async fn exports_only_owned_and_allowed_names() {
     let (root, ci) = root_and_operator(&["shop"]).await;
     create_shared_network(&root).await;
