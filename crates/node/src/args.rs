@@ -268,6 +268,9 @@ pub struct RecoverArgs {
     #[arg(value_name = "FILE")]
     #[arg(long, conflicts_with = "password_file")]
     pub key_file: Option<PathBuf>,
+    /// Remove a node before it can reconnect
+    #[arg(long, value_name = "NODE")]
+    pub remove_node: Vec<String>,
     /// Show the planned changes without applying them
     #[arg(long)]
     pub dry_run: bool,

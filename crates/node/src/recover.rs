@@ -10,9 +10,9 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, Result, bail, ensure};
-use swarm_api::id;
-use swarm_api::id::Id;
+use swarm_api::id::{Id, IdBuf};
 use swarm_api::version::MinorVersion;
+use swarm_api::{Node, id};
 use swarm_ca::{CertificateSubject, StoredIdentity};
 use swarm_manager::snapshot::recovery::{NewManager, RecoveredState, restore};
 use swarm_spec::data_path;
@@ -77,7 +77,15 @@ pub fn run(args: &Args, options: &RecoverArgs) -> Result<()> {
 
     let settings = recovery_settings(args, &recovered)?;
     let subject = read_subject(&local_state)?;
-    let manager = new_manager(args, &recovered, subject.as_ref(), &settings);
+    let mut manager = new_manager(args, &recovered, subject.as_ref(), &settings);
+    for reference in &options.remove_node {
+        let node = recovered.view.resolve::<Node>(reference).context("invalid --remove-node")?;
+        ensure!(
+            node.id != manager.node_id,
+            "invalid --remove-node: {reference} is the new manager"
+        );
+        manager.removed_nodes.push(IdBuf::new(&node.id));
+    }
 
     let now = SystemTime::now();
     let text = report::format_plan(&recovered, &manager, &local_state, options, now);
@@ -86,7 +94,8 @@ pub fn run(args: &Args, options: &RecoverArgs) -> Result<()> {
         return Ok(());
     }
 
-    if !options.yes && !prompt::confirm("Recover the cluster on this node?")? {
+    if !options.yes && !prompt::confirm("Recover the cluster on this node, and admit these nodes?")?
+    {
         bail!("recovery canceled; no changes were applied");
     }
 
@@ -158,6 +167,7 @@ fn new_manager(
         addr: settings.advertise_addr.clone(),
         // The plan is applied only after the user has confirmed it.
         has_consent: true,
+        removed_nodes: Vec::new(),
     }
 }
 

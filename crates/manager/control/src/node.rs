@@ -6,7 +6,7 @@ pub mod problems;
 mod rpc;
 
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use prost::Message;
 use swarm_access::error::ApiError;
@@ -195,11 +195,7 @@ pub async fn remove(
                 check_not_awaited(tx.view(), &node)?;
             }
 
-            revoke_certificate(tx, &node, now)?;
-            orphan_tasks(tx, node.id(), now)?;
-            tx.remove::<Node>(node.id())?;
-            move_revert_label(tx, &node)?;
-            Ok(hostname::release(tx, &node)?)
+            revoke(tx, &node, now)
         })
         .await?;
 
@@ -209,6 +205,15 @@ pub async fn remove(
         warnings.extend(check.cluster_warnings(&before, &after));
     }
     Ok(RemoveNodeResponse { warnings })
+}
+
+/// Removes a node without any check, revokes its certificate and orphans its tasks.
+pub fn revoke(tx: &mut Transaction, node: &Node, now: SystemTime) -> Result<(), ApiError> {
+    revoke_certificate(tx, node, now)?;
+    orphan_tasks(tx, node.id(), now)?;
+    tx.remove::<Node>(node.id())?;
+    move_revert_label(tx, node)?;
+    Ok(hostname::release(tx, node)?)
 }
 
 /// Transfers the volumes of `removed` to the node as which its host has joined again.
@@ -370,11 +375,7 @@ fn check_not_awaited(view: &View, node: &Node) -> Result<(), ApiError> {
 
 /// Marks as many of the node's tasks orphaned as fit in this commit. The orchestrator handles the
 /// remainder.
-fn orphan_tasks(
-    tx: &mut Transaction,
-    node_id: &Id<Node>,
-    now: std::time::SystemTime,
-) -> Result<(), ApiError> {
+fn orphan_tasks(tx: &mut Transaction, node_id: &Id<Node>, now: SystemTime) -> Result<(), ApiError> {
     let tasks: Vec<Task> = tx.view().tasks_by_node(node_id).cloned().collect();
     let mut budget = CommitBudget::new();
     for mut task in tasks.into_iter().filter(|task| !task.is_terminal()) {

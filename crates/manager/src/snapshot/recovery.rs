@@ -195,6 +195,8 @@ pub struct NewManager {
     /// Whether the user has agreed that volumes may return with older data. If not, they wait for
     /// that after the recovery.
     pub has_consent: bool,
+    /// Nodes that are removed before the manager serves its first request.
+    pub removed_nodes: Vec<IdBuf<Node>>,
 }
 
 /// Durably writes the recovered store to the empty directory `dir`, encrypted with `data_keys`.
@@ -214,6 +216,11 @@ pub fn restore(
         }
         skip_volume_generations(tx, UnixTime::from(now))?;
         install_sole_manager(tx, new_manager, raft_id)?;
+        for id in &new_manager.removed_nodes {
+            if let Some(node) = tx.view().get::<Node>(id).cloned() {
+                swarm_control::node::revoke(tx, &node, now)?;
+            }
+        }
         set_recovery_id(tx, raft_id, now)?;
         suspend_access(tx, UnixTime::from(now))?;
         if !new_manager.has_consent {

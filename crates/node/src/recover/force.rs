@@ -90,6 +90,7 @@ pub fn run(state: &StateDir, addresses: &AddressOverrides) -> Result<()> {
         addr: settings.advertise_addr.clone(),
         // Neither the daemon's flag nor Docker's API can ask, and the store may be an older copy.
         has_consent: false,
+        removed_nodes: Vec::new(),
     };
 
     // `finish_store_swap` ignores the new store until it has the marker, so the old store remains

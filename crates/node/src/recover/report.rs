@@ -18,9 +18,11 @@ const VOLUME_WARNING: &str = "services with volumes wait until you have started 
     node; if a node joined after this state was saved, check the volumes that it had, because they \
     can return with older data or none";
 /// Effect of a recovery on revoked credentials.
-const ACCESS_WARNING: &str = "the join tokens are replaced, and clients, users and identity \
-    providers are suspended until you run 'swarmctl client resume' on this node; if you removed a \
-    node after this state was saved, remove it again";
+const ACCESS_WARNING: &str = "the join tokens are replaced, and clients, users, identity providers \
+    and followed stacks are suspended until you run 'swarmctl client resume' on this node";
+/// Effect of a recovery on removed nodes.
+const NODE_WARNING: &str = "can reconnect and receive secrets; if you removed one of them after \
+    this state was saved, pass it to --remove-node";
 /// Effect of a recovery on autolock.
 const AUTOLOCK_WARNING: &str = "the manager starts unlocked once, and then requires the unlock key \
     in this state; run 'swarmctl cluster unlock-key' to display that key before the next restart";
@@ -66,7 +68,22 @@ pub fn format_plan(
         path.to_string()
     };
     write_field(&mut text, "Into", &target);
+
+    let admitted = admitted_nodes(recovered, manager);
+    let names: Vec<&str> = admitted.iter().map(|node| node.trusted_name()).collect();
+    let nodes = match names[..] {
+        [] => "no others".to_owned(),
+        _ => format!("{} {NODE_WARNING}", names.join(", ")),
+    };
+    write_field(&mut text, "Nodes", &nodes);
     text
+}
+
+/// Returns the nodes that remain members next to the new manager.
+fn admitted_nodes<'a>(recovered: &'a RecoveredState, manager: &NewManager) -> Vec<&'a Node> {
+    let is_removed = |node: &Node| manager.removed_nodes.iter().any(|id| id.as_str() == node.id);
+    let nodes = recovered.view.all::<Node>();
+    nodes.filter(|node| node.id != manager.node_id && !is_removed(node)).collect()
 }
 
 /// Formats the steps that bring back the managed volumes. Returns an empty string if there are none.
@@ -79,8 +96,7 @@ pub fn format_volume_steps(recovered: &RecoveredState, manager: &NewManager) -> 
     }
 
     let mut text = String::from("\nServices with volumes wait for the nodes and their data.\n");
-    let nodes: Vec<&Node> =
-        recovered.view.all::<Node>().filter(|node| node.id != manager.node_id).collect();
+    let nodes = admitted_nodes(recovered, manager);
     if !nodes.is_empty() {
         text += "Start the nodes that still exist, and remove those that are lost:\n";
     }

@@ -51,6 +51,9 @@ pub struct RecoverFlags {
     /// Node hostname (default: the system hostname)
     #[arg(long, value_name = "NAME")]
     hostname: Option<String>,
+    /// Remove a node before it can reconnect, such as one that you removed after the snapshot
+    #[arg(long, value_name = "NODE")]
+    remove_node: Vec<String>,
     /// Show the recoverable state and known data loss without recovering
     #[arg(long)]
     dry_run: bool,
@@ -77,6 +80,9 @@ impl RecoverFlags {
         push_option(&mut args, "--snapshot", self.snapshot);
         push_option(&mut args, "--region", self.region);
         push_option(&mut args, "--ca-file", self.ca_file);
+        for node in self.remove_node {
+            push_option(&mut args, "--remove-node", Some(node));
+        }
         if self.dry_run {
             args.push("--dry-run".into());
         }

@@ -82,6 +82,7 @@ fn new_manager(node_id: &str) -> NewManager {
         hostname: "new".into(),
         addr: "127.0.0.1:1".into(),
         has_consent: true,
+        removed_nodes: vec![IdBuf::new("m3")],
     }
 }
 
@@ -147,6 +148,7 @@ async fn restores_snapshot_on_new_node() {
         "old manager certificate should be rejected"
     );
     assert!(!view.get::<Node>(Id::new("w1")).unwrap().was_manager);
+    assert!(is_removed(&view, Id::new("m3")) && view.get::<Node>(Id::new("m3")).is_none());
     manager.shutdown().await;
     // The restored state can be recovered again, even after its certificates expire.
     let recovered = RecoveredState::from_dir(&target, &DATA_KEY.into()).unwrap();
