@@ -177,7 +177,11 @@ pub async fn suspend(
 ) -> Result<FollowResponse, ApiError> {
     let name = request.stack.as_str();
     let reason = format!("requested by {}", context.user);
-    change(context, name, |tx| advance(context, tx, name, Transition::Suspend(&reason))).await
+    let transition = match operator::restricted_client(context.client.as_ref()) {
+        Some(_) => Transition::Suspend(&reason),
+        None => Transition::Hold(FollowHold::Admin, &reason),
+    };
+    change(context, name, |tx| advance(context, tx, name, transition)).await
 }
 
 pub async fn resume(
@@ -185,7 +189,19 @@ pub async fn resume(
     request: ResumeStackRequest,
 ) -> Result<FollowResponse, ApiError> {
     let name = request.stack.as_str();
-    change(context, name, |tx| advance(context, tx, name, Transition::Restart)).await
+    let is_operator = operator::restricted_client(context.client.as_ref()).is_some();
+
+    change(context, name, |tx| {
+        // The stack would continue with an admin's credentials and signatures.
+        if is_operator && find(tx.view(), name)?.1.hold() != FollowHold::None {
+            return Err(ApiError::Denied(format!(
+                "stack {name} was suspended by an admin or a recovery: ask an admin to run \
+                 'swarmctl stack resume {name}'"
+            )));
+        }
+        advance(context, tx, name, Transition::Restart)
+    })
+    .await
 }
 
 /// Records the outcome of a sync, which only the stack's controller may report.

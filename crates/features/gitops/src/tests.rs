@@ -411,3 +411,20 @@ async fn revocation_suspends_only_what_the_client_has_set_up() {
     assert_eq!(state(&root).state(), SyncState::Suspended);
     assert!(finish(&running, shop("a", "a")).await.unwrap_err().contains("superseded"));
 }
+
+#[tokio::test]
+async fn operator_resumes_only_what_no_admin_has_suspended() {
+    let (root, operator) = root_and_operator(&["shop"]).await;
+    let suspend = async |context: &ControlContext| {
+        follow::suspend(context, SuspendStackRequest { stack: "shop".into() }).await.unwrap();
+    };
+    follow(&root, repository()).await.unwrap();
+
+    suspend(&root).await;
+    suspend(&operator).await;
+    assert!(matches!(resume(&operator).await, Err(ApiError::Denied(_))));
+    resume(&root).await.unwrap();
+
+    suspend(&operator).await;
+    resume(&operator).await.unwrap();
+}

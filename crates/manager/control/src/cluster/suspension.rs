@@ -9,8 +9,10 @@ use swarm_rpc::{ResumeApiClientsRequest, ResumeApiClientsResponse, UpdateCluster
 
 use crate::context::{ControlContext, stored_cluster};
 use crate::sign_in::people;
+use crate::stack::follow;
 
-/// Replaces the join tokens, ends all sessions, and suspends the clients, users and providers.
+/// Replaces the join tokens, ends all sessions, and suspends the clients, users, providers and
+/// followed stacks.
 pub fn suspend_access(tx: &mut Transaction, now: UnixTime) -> Result<(), ApiError> {
     let mut cluster = stored_cluster(tx.view())?.clone();
     let both = UpdateClusterRequest {
@@ -21,6 +23,7 @@ pub fn suspend_access(tx: &mut Transaction, now: UnixTime) -> Result<(), ApiErro
     super::rotate_join_tokens(&mut cluster, &both)?;
     tx.update(cluster)?;
 
+    follow::suspend_all(tx, now)?;
     people::revoke_all(tx, now)?;
     Ok(tx.update_clients(|client| {
         client.suspended |= !client.expired;
@@ -68,6 +71,8 @@ pub(crate) async fn resume(
                 client.expired = false;
             }
         })?;
+        let is_resumed = |name: &String| request.clients.is_empty() || names.contains(name);
+        follow::resume_recovered(context, tx, is_resumed)?;
         Ok(names)
     });
     Ok(ResumeApiClientsResponse { names: written.await?.unwrap_or_default() })

@@ -2,7 +2,9 @@
 //! recorded in their transaction. The gitops feature performs the syncs.
 
 use swarm_access::error::ApiError;
+use swarm_api::id::random_id;
 use swarm_api::object::Stored;
+use swarm_api::time::UnixTime;
 use swarm_raft_store::{Transaction, View};
 use swarm_rpc::prelude::*;
 
@@ -103,7 +105,44 @@ pub fn suspend_followed_by(
             follow.followed_by == client.name
         };
         if is_selected_by_client {
-            advance(context, tx, stack.name(), Transition::Suspend(&reason))?;
+            advance(context, tx, stack.name(), Transition::Hold(FollowHold::Admin, &reason))?;
+        }
+    }
+    Ok(())
+}
+
+/// Suspends every followed stack after a recovery, whose state may lack the revocation of the caller
+/// who selected the repository.
+pub(crate) fn suspend_all(tx: &mut Transaction, now: UnixTime) -> Result<(), ApiError> {
+    let view = tx.view().clone();
+    for stored in view.all::<Stack>() {
+        let mut stack = stored.clone();
+        let Some(follow) = &mut stack.follow else { continue };
+
+        if follow.state() != SyncState::Suspended {
+            let hold = Transition::Hold(FollowHold::Recovery, "the cluster was recovered");
+            sync_status::advance(follow, hold, &random_id(), now);
+        } else if follow.hold() == FollowHold::None {
+            follow.set_hold(FollowHold::Admin);
+        }
+        tx.update(stack)?;
+    }
+    Ok(())
+}
+
+/// Undoes [`suspend_all`] for the stacks whose repository a caller with a matching name has selected.
+pub(crate) fn resume_recovered(
+    context: &ControlContext,
+    tx: &mut Transaction,
+    is_resumed: impl Fn(&String) -> bool,
+) -> Result<(), ApiError> {
+    let view = tx.view().clone();
+    for stack in view.all::<Stack>() {
+        if let Some(follow) = &stack.follow
+            && follow.hold() == FollowHold::Recovery
+            && is_resumed(&follow.followed_by)
+        {
+            advance(context, tx, stack.name(), Transition::Restart)?;
         }
     }
     Ok(())

@@ -6,7 +6,7 @@
 //! |-------------------------|-----------------------------------------------------|
 //! | `Restart`               | `Pending`                                           |
 //! | `Redeploy`, `Poll`      | unchanged                                           |
-//! | `Suspend`               | `Suspended`                                         |
+//! | `Suspend`, `Hold`       | `Suspended`                                         |
 //! | `Applied`               | `Synced`                                            |
 //! | `Reported(Started)`     | `Syncing`                                           |
 //! | `Reported(Rejected)`    | `Failed`                                            |
@@ -35,6 +35,8 @@ pub enum Transition<'a> {
     Poll,
     /// Following was suspended for this reason.
     Suspend(&'a str),
+    /// Like `Suspend`, but only an admin can resume.
+    Hold(FollowHold, &'a str),
     /// The attempt's commit was applied, and matches this revision.
     Applied(&'a SyncAttempt, u64),
     /// The controller reported an outcome and its error.
@@ -49,6 +51,7 @@ pub fn advance(follow: &mut StackFollow, transition: Transition<'_>, new_id: &st
         Transition::Restart
         | Transition::Redeploy
         | Transition::Suspend(_)
+        | Transition::Hold(..)
         | Transition::Applied(..) => true,
         // These outcomes conclude a sync without a deployment. A previous leader may still be
         // deploying an older commit, which must not be applied after this result.
@@ -65,6 +68,16 @@ pub fn advance(follow: &mut StackFollow, transition: Transition<'_>, new_id: &st
         // rejected. `Restart` and `Redeploy` set it, and the other invalidating transitions clear
         // it.
         follow.redeploy = requests_sync;
+    }
+
+    match transition {
+        Transition::Restart => follow.set_hold(FollowHold::None),
+        Transition::Hold(hold, _) => follow.set_hold(hold),
+        // The end of a recovery must not undo a later suspension.
+        Transition::Suspend(_) if follow.hold() != FollowHold::None => {
+            follow.set_hold(FollowHold::Admin);
+        }
+        _ => {}
     }
 
     let status = follow.status.get_or_insert_default();
@@ -99,7 +112,7 @@ fn record(
             status.failure = None;
             SyncState::Pending
         }
-        Transition::Suspend(reason) => {
+        Transition::Suspend(reason) | Transition::Hold(_, reason) => {
             reason.clone_into(&mut status.suspend_reason);
             SyncState::Suspended
         }

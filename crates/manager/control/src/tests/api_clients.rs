@@ -150,3 +150,27 @@ async fn removal_of_a_client_suspends_the_stack_that_it_follows() {
     let follow = context.store.view().by_name::<Stack>("shop").unwrap().follow.clone().unwrap();
     assert_eq!(follow.state(), SyncState::Suspended);
 }
+
+#[tokio::test]
+async fn followed_stack_waits_for_its_client_after_a_recovery() {
+    use crate::cluster::suspension;
+
+    let context = context_with_root().await;
+    for name in ["ci", "former"] {
+        api_client::create(&context, create_request(name)).await.unwrap();
+        let follow = Some(StackFollow { followed_by: name.into(), ..StackFollow::default() });
+        let stack = Stack { follow, ..crate::stack::revision::new_stack(name.into(), name) };
+        context.store.transact(context.clock.now(), |tx| tx.create(stack.clone())).await.unwrap();
+    }
+    let states = || {
+        let view = context.store.view();
+        ["ci", "former"].map(|name| crate::stack::follow::find(&view, name).unwrap().1.state())
+    };
+
+    context.write(|tx| suspension::suspend_access(tx, context.clock.now())).await.unwrap();
+    assert_eq!(states(), [SyncState::Suspended; 2]);
+
+    api_client::remove(&context, RemoveApiClientRequest { client: "former".into() }).await.unwrap();
+    suspension::resume(&context, ResumeApiClientsRequest::default()).await.unwrap();
+    assert_eq!(states(), [SyncState::Pending, SyncState::Suspended]);
+}
