@@ -2,7 +2,9 @@
 
 use std::time::{Duration, SystemTime};
 
-use crate::generated::{ScanDatabase, ScanReport, ScanVerdict, ScannerConfig, ScannerFile};
+use crate::generated::{
+    ScanDatabase, ScanReport, ScanVerdict, ScannerConfig, ScannerFile, VulnerabilitySeverity,
+};
 use crate::time;
 
 /// Name of the program that creates SBOMs.
@@ -66,14 +68,20 @@ impl ScanReport {
             highest_severity: worst.map(|finding| finding.severity),
             vulnerability_id: worst.map(|finding| finding.id.clone()).unwrap_or_default(),
             database_built_at: self.database.as_ref().and_then(|database| database.built_at),
+            is_incomplete: !self.warnings.is_empty() || self.has_unrated_findings(),
         }
+    }
+
+    /// Returns whether a vulnerability has no severity yet. It can turn out to have any.
+    pub fn has_unrated_findings(&self) -> bool {
+        self.findings.iter().any(|finding| finding.severity() == VulnerabilitySeverity::Unknown)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{VulnerabilityFinding, VulnerabilitySeverity};
+    use crate::VulnerabilityFinding;
 
     #[test]
     fn database_is_outdated_after_five_days() {
@@ -99,5 +107,14 @@ mod tests {
         let verdict = ScanReport { findings, ..Default::default() }.verdict();
         assert_eq!((verdict.highest_severity(), verdict.vulnerability_id.as_str()), (high, "b"));
         assert_eq!(ScanReport::default().verdict().highest_severity, None);
+    }
+
+    #[test]
+    fn warning_or_unrated_finding_makes_the_verdict_incomplete() {
+        let complete = ScanReport::default;
+        let unrated = ScanReport { findings: vec![VulnerabilityFinding::default()], ..complete() };
+        let empty = ScanReport { warnings: vec!["no packages".into()], ..complete() };
+        let verdicts = [complete(), unrated, empty].map(|report| report.verdict().is_incomplete);
+        assert_eq!(verdicts, [false, true, true]);
     }
 }

@@ -153,10 +153,16 @@ impl<'a> Evaluator<'a> {
         // exceeds.
         let limit = rule.max_severity.is_some().then(|| rule.max_severity())?;
         let Some(scan) = &evidence.scan else { return Some(ViolationReason::NotScanned) };
-        let severity = VulnerabilitySeverity::try_from(scan.highest_severity?);
-        let severity = severity.unwrap_or(VulnerabilitySeverity::Critical);
-        let id = scan.vulnerability_id.clone();
-        (severity > limit).then_some(ViolationReason::Vulnerable { id, severity, limit })
+        let highest = scan.highest_severity.map(|severity| {
+            VulnerabilitySeverity::try_from(severity).unwrap_or(VulnerabilitySeverity::Critical)
+        });
+        if let Some(severity) = highest.filter(|severity| *severity > limit) {
+            let id = scan.vulnerability_id.clone();
+            return Some(ViolationReason::Vulnerable { id, severity, limit });
+        }
+
+        let may_exceed = scan.is_incomplete && limit < VulnerabilitySeverity::Critical;
+        (may_exceed && !rule.allow_incomplete).then_some(ViolationReason::IncompleteScan)
     }
 }
 

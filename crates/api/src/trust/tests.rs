@@ -180,6 +180,11 @@ fn severity_limit_is_inclusive_and_requires_a_scan() {
     assert_eq!(reason(&rule, &scanned(rule.max_severity)), None);
     let critical = Some(VulnerabilitySeverity::Critical.into());
     assert_eq!(reason(&rule, &scanned(critical)), Some("vulnerable"));
+
+    let scan = Some(ScanVerdict { is_incomplete: true, ..ScanVerdict::default() });
+    let incomplete = ImageEvidence { scan, ..unscanned.clone() };
+    assert_eq!(reason(&rule, &incomplete), Some("incomplete_scan"));
+    assert_eq!(reason(&TrustRule { allow_incomplete: true, ..rule }, &incomplete), None);
 }
 
 #[test]

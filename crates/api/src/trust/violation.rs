@@ -36,6 +36,8 @@ pub enum ViolationReason {
     RepositoryNotSigned,
     /// The rule limits the severity, and there is no scan result.
     NotScanned,
+    /// The scan cannot show that the image is within the rule's limit.
+    IncompleteScan,
     /// The vulnerability `id` exceeds the rule's limit.
     Vulnerable { id: String, severity: VulnerabilitySeverity, limit: VulnerabilitySeverity },
 }
@@ -49,6 +51,7 @@ impl ViolationReason {
             Self::Unresolved => "unresolved",
             Self::NotSigned { .. } | Self::RepositoryNotSigned => "not_signed",
             Self::NotScanned => "not_scanned",
+            Self::IncompleteScan => "incomplete_scan",
             Self::Vulnerable { .. } => "vulnerable",
         }
     }
@@ -73,6 +76,10 @@ impl Violation {
                 "its signature does not name the repository".to_owned()
             }
             ViolationReason::NotScanned => "it has no vulnerability scan".to_owned(),
+            ViolationReason::IncompleteScan => {
+                "its scan may have missed packages, or has found an unrated vulnerability"
+                    .to_owned()
+            }
             ViolationReason::Vulnerable { id, severity, limit } => format!(
                 "it has the {} vulnerability {}, and the maximum severity is {}",
                 severity.as_str(),
@@ -112,6 +119,10 @@ impl Violation {
             ViolationReason::NotScanned => {
                 "run 'swarmctl scan setup' if there is no scanner, and check that 'swarmctl image \
                  scan' succeeds"
+            }
+            ViolationReason::IncompleteScan => {
+                "review it with 'swarmctl image scan', and accept that with a rule that has \
+                 --allow-incomplete"
             }
             ViolationReason::Vulnerable { .. } => {
                 "update the packages that 'swarmctl image scan' lists, or raise the rule's maximum \

@@ -36,7 +36,8 @@ pub struct ScanFlags {
     /// With --fail-on, only warn if the database is outdated
     #[arg(long, requires = "fail_on")]
     allow_outdated_db: bool,
-    /// With --fail-on, only warn if the scan may have missed packages or platforms
+    /// With --fail-on, only warn of unrated vulnerabilities, and if the scan may have missed
+    /// packages or platforms
     #[arg(long, requires = "fail_on")]
     allow_incomplete: bool,
     #[command(flatten)]
@@ -55,6 +56,9 @@ impl ScanFlags {
             let warning = "only the image for this node's platform was scanned: scan it on a node \
                            of each other platform too";
             report.warnings.push(warning.into());
+        }
+        if report.has_unrated_findings() {
+            report.warnings.push("some vulnerabilities are unrated, and can be critical".into());
         }
         let outdated =
             report.database.clone().unwrap_or_default().outdated_warning(SystemTime::now());

@@ -33,6 +33,9 @@ pub fn normalize(mut rule: TrustRule) -> Result<TrustRule, ApiError> {
     if rule.allow_local && (rule.deny || rule.requires_signature()) {
         return Err(invalid("--allow-local conflicts with --deny, --key and --identity"));
     }
+    if rule.allow_incomplete && rule.max_severity.is_none() {
+        return Err(invalid("--allow-incomplete applies to scans: add --max-severity"));
+    }
     if rule.require_repository && !rule.requires_signature() {
         return Err(invalid("--require-repository applies to signatures: add --key or --identity"));
     }

@@ -31,6 +31,10 @@ pub struct AddFlags {
     /// Highest vulnerability severity to allow: negligible, low, medium, high or critical
     #[arg(long, value_name = "SEVERITY")]
     max_severity: Option<VulnerabilitySeverity>,
+    /// With --max-severity, also allow unrated vulnerabilities, and scans that may have missed
+    /// packages
+    #[arg(long, requires = "max_severity")]
+    allow_incomplete: bool,
     /// Also allow images that are not in their registry, and thus any image that is built, loaded
     /// or tagged with a matching name
     #[arg(long, conflicts_with_all = ["key", "identity", "deny"])]
@@ -82,6 +86,7 @@ impl AddFlags {
             max_severity: self.max_severity.map(Into::into),
             require_repository: self.require_repository.unwrap_or(has_signers),
             allow_local: self.allow_local,
+            allow_incomplete: self.allow_incomplete,
         };
 
         let request = AddTrustRuleRequest {

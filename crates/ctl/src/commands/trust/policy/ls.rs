@@ -52,5 +52,6 @@ fn row(rule: &TrustRule, keys: &[TrustKey]) -> Record {
         .set("Signers", signers.join(", "))
         .set("RequireRepository", if rule.require_repository { "yes" } else { "no" })
         .set("MaxSeverity", severity)
+        .set("AllowIncomplete", if rule.allow_incomplete { "yes" } else { "no" })
         .set("AllowLocal", if rule.allow_local { "yes" } else { "no" })
 }
