@@ -7,6 +7,7 @@ use swarm_rpc::{SignInReport, SignInRequest};
 use super::claims::Claims;
 use super::id_token::{self, TokenError};
 use super::oidc::{Discovery, KeyCache};
+use super::provider::admits_strangers;
 use super::sha256;
 
 /// A person or a job, as the provider describes it.
@@ -36,7 +37,15 @@ pub(super) async fn verify(
     let matching = provider.rules.iter().filter(|rule| claims.matches(rule));
     report.name.clone_from(&name);
     report.claims = claims.describe();
-    report.matching_rules = matching.cloned().collect();
+    for rule in matching {
+        if admits_strangers(provider, rule) {
+            let note = "a matching rule is disabled, because it lacks the ID of a repository or of \
+                        its owner";
+            report.notes.push(note.to_owned());
+        } else {
+            report.matching_rules.push(rule.clone());
+        }
+    }
     report.notes.extend(claims.pitfalls(&provider.rules));
     Ok(Identity { name, claims, id_token })
 }

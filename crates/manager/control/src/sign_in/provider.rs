@@ -123,15 +123,23 @@ fn validate_rule(provider: &IdentityProvider, rule: &SignInRule) -> Result<(), A
         return Err(ApiError::Invalid(message.into()));
     }
 
-    // Anyone can get a token from GitHub with any audience and `ref=refs/heads/main`, and can
-    // register the name of a repository that was deleted.
-    let has_id = rule.claims.iter().any(|(claim, value)| identifies_owner(claim, value));
-    if provider.for_jobs && !has_id {
+    if admits_strangers(provider, rule) {
         let message = "the jobs of other people could match it: add the ID of your repository or of \
                        its owner, such as repository_id at GitHub or project_id at GitLab";
         return Err(ApiError::Invalid(message.into()));
     }
     Ok(())
+}
+
+/// Returns the rules that can give a role. Version 0.1 has stored some that [`validate`] rejects.
+pub(super) fn effective_rules(provider: &IdentityProvider) -> Vec<SignInRule> {
+    provider.rules.iter().filter(|rule| !admits_strangers(provider, rule)).cloned().collect()
+}
+
+/// Anyone can get a token from GitHub with any audience and `ref=refs/heads/main`, and can register
+/// the name of a repository that was deleted.
+pub(super) fn admits_strangers(provider: &IdentityProvider, rule: &SignInRule) -> bool {
+    provider.for_jobs && !rule.claims.iter().any(|(claim, value)| identifies_owner(claim, value))
 }
 
 /// Returns whether only the jobs of one owner have `value` in `claim`. That holds for a subject,

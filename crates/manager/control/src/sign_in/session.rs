@@ -15,6 +15,7 @@ use swarm_rpc::{SignInReport, SignInRequest, SignInResponse};
 use super::id_token::{self, LEEWAY_SECS};
 use super::identity::{self, Identity};
 use super::oidc::KeyCache;
+use super::provider::effective_rules;
 use super::{new_browser_digest, people, sha256, site};
 use crate::context::{ControlContext, stored_cluster};
 use crate::{api_client, policy};
@@ -120,7 +121,7 @@ impl Attempt<'_> {
     /// Returns the session, or `None` if no rule gives a role.
     fn client(&self, now: SystemTime) -> Option<ApiClient> {
         let Identity { name, claims, .. } = &self.identity;
-        let (role, stacks) = claims.access(&self.provider.rules)?;
+        let (role, stacks) = claims.access(&effective_rules(self.provider))?;
         Some(ApiClient {
             id: random_id(),
             name: name.clone(),

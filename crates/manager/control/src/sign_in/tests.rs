@@ -314,6 +314,20 @@ fn rejects_rules_that_strangers_could_match() {
 }
 
 #[tokio::test]
+async fn stored_rule_that_strangers_could_match_gives_no_role() {
+    let service = service().await;
+    let issuer = add_job_provider(&service).await;
+    let old =
+        IdentityProvider { rules: vec![rule("admin", &[], "actor_id", "1")], ..job_provider() };
+    let now = service.context.clock.system_time();
+    service.context.write(|tx| provider::store(tx, "p2", &old, now)).await.unwrap();
+
+    let token = issuer.sign(&json!({"actor_id": "1"}));
+    let status = sign_in(&service, with_token(&token)).await.0.unwrap_err();
+    assert!(status.message().contains("a matching rule is disabled"), "{status}");
+}
+
+#[tokio::test]
 async fn job_token_works_once_and_its_session_ends_with_the_provider() {
     let service = service().await;
     let issuer = add_job_provider(&service).await;
