@@ -1,10 +1,12 @@
-//! `swarmctl support-bundle`: contents, redaction, authorization and partial failures.
+//! `swarmctl support-bundle`: contents, redaction, authorization and partial failures. The planted
+//! secrets must not appear in notifications either.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
-use support::{Cluster, Outcome, binary, eventually};
+use support::{Cluster, Outcome, Receiver, Recorder, binary, eventually, eventually_within};
 use tempfile::TempDir;
 
 /// Part of every planted secret.
@@ -13,6 +15,7 @@ const DAEMON_FLAGS: &str = "--docker-api-tcp 0.0.0.0:2376 --debug \
     --https-proxy http://user:sentinel-proxy@127.0.0.1:1 --log-opt tag=sentinel-default-log";
 /// Plants secrets, including some that appear in the errors of tasks and log drivers.
 const PLANT: &str = r#"set -e
+swarmctl notification create ops http://127.0.0.1:9000/hook
 printf sentinel-secret | swarmctl secret create key -
 printf sentinel-config | swarmctl config create file -
 swarmctl cluster update --log-export http://127.0.0.1:1 --log-export-header Authorization=sentinel-header
@@ -21,12 +24,13 @@ create --name app --mode global --secret key --config file -e PASSWORD=sentinel-
     --label auth=sentinel-label --container-label auth=sentinel-container-label \
     --log-driver loki --log-opt loki-url=http://user:sentinel-loki@127.0.0.1:1/push \
     busybox sh -c 'echo $PASSWORD sentinel-output; sleep 1000'
-create --name sick --health-cmd 'echo sent""inel-health; exit 1' --health-interval 100ms \
-    --health-retries 1 busybox sleep 1000
+create --name sick --health-cmd 'echo sent""inel-health; exit 1 # sentinel-check' \
+    --health-interval 100ms --health-retries 1 -e PASSWORD=sentinel-env busybox sleep 1000
 echo 'services: {app: {image: busybox, command: sleep 9d, stop_signal: KILL, restart: "no",
-    post_start: [{command: [sh, -c, "echo sent\"\"inel-hook; exit 1"]}]}}' |
+    post_start: [{command: [sh, -c, "echo sent\"\"inel-hook; exit 1 # sentinel-script"]}]}}' |
     swarmctl stack deploy -d -c - hook
 create --name job --mode replicated-job busybox sentinel-command
+create --name typo --config file busybox sentinel-program sentinel-argument
 share=volume-opt=type=cifs,volume-opt=device=//user:sentinel-device@127.0.0.1/share
 create --name cifs --mount dst=/v,$share,volume-opt=o=password=sentinel-volume busybox true
 swarmctl run -d --stop-signal KILL -e TOKEN=sentinel-run busybox sh -c 'sleep 1000 # sentinel-arg'
@@ -69,6 +73,8 @@ fn support_bundle_contains_no_secrets_and_lists_unreachable_nodes() {
     let remote = |context: &str, line: &str| {
         run(Command::new(binary("swarmctl")).args(["-c", context]).args(line.split(' ')))
     };
+    let receivers =
+        ["m1", "m2"].map(|node| Receiver::tcp(&cluster, node, 9000, Recorder::record_http));
     shell("m1", PLANT).ok();
     cluster.wait_running("m1", "app", 3);
     cluster.wait_task_error("m1", "sick", "unhealthy container");
@@ -97,6 +103,15 @@ fn support_bundle_contains_no_secrets_and_lists_unreachable_nodes() {
     eventually("the collection is audited", || {
         let log = shell("m1", "swarmctl audit").stdout;
         if log.contains("collect_support_bundle") { Ok(()) } else { Err(log) }
+    });
+
+    eventually_within(Duration::from_secs(90), "the failures are notified", || {
+        let text: String = receivers.iter().map(Receiver::text).collect();
+        assert!(!text.contains(SENTINEL), "{text}");
+        let is_complete = ["sick", "typo", "hook"].iter().all(|name| {
+            text.contains(&format!("service {name}")) || text.contains(&format!("stack {name}"))
+        });
+        if is_complete { Ok(()) } else { Err(text) }
     });
 
     // The cluster has no quorum without m2.

@@ -84,7 +84,9 @@ fn may_read_errors(client: Option<&ApiClient>, volume: &Volume) -> bool {
     match stack::namespace(volume.annotations.as_ref()) {
         "" => {
             let mut stacks = client.stacks.iter().filter(|own| client.may_change(own));
-            stacks.any(|own| stack::strip_prefix(volume.name(), own).is_some_and(|rest| !rest.contains('_')))
+            stacks.any(|own| {
+                stack::strip_prefix(volume.name(), own).is_some_and(|rest| !rest.contains('_'))
+            })
         }
         stack => client.may_change(stack),
     }
@@ -106,6 +108,33 @@ fn redact_volume(volume: &mut Volume, client: Option<&ApiClient>) {
     }
     if let Some(annotations) = &mut volume.annotations {
         values::redact_volume_labels(&mut annotations.labels);
+    }
+}
+
+/// Returns the state of a followed stack. The messages of a sync can quote variables, files and the
+/// output of builds, so only the callers that may change the stack read them.
+pub fn follow(stack: &Stack, client: Option<&ApiClient>) -> Option<StackFollow> {
+    let mut follow = stack.follow.clone()?;
+    if client.is_some_and(|client| !client.may_change(stack.name()))
+        && let Some(status) = &mut follow.status
+    {
+        for error in status.failure.iter_mut().chain(&mut status.outage) {
+            REDACTED.clone_into(&mut error.message);
+        }
+        status.warnings.clear();
+    }
+    Some(follow)
+}
+
+/// Hides the errors of syncs and backups in a problem, as in its stack or volume.
+pub fn problem(problem: &mut Problem, client: &ApiClient) {
+    let is_hidden = problem.object.as_ref().is_some_and(|object| {
+        [Stack::NOUN, Volume::NOUN].contains(&object.kind.as_str())
+            && !client.may_change(&object.stack)
+    });
+    if is_hidden && let Some(cause) = problem.redacted_cause.take() {
+        problem.cause = cause;
+        problem.remedy = "ask an admin or an operator of the stack for the details".to_owned();
     }
 }
 
@@ -213,7 +242,8 @@ pub fn object(object: &Object, client: Option<&ApiClient>) -> Object {
         return cluster(typed.clone(), client).into_object();
     }
     if let Some(typed) = Stack::from_object(object) {
-        return Stack { variables: None, ..typed.clone() }.into_object();
+        return Stack { variables: None, follow: follow(typed, client), ..typed.clone() }
+            .into_object();
     }
     if let Some(typed) = swarm_api::StackManifest::from_object(object) {
         let manifest =

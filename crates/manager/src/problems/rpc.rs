@@ -5,6 +5,7 @@ use swarm_access::error::ApiError;
 use swarm_access::managers::Managers;
 use swarm_api::ClientRole;
 use swarm_control::problem_scope::ProblemScope;
+use swarm_control::redact;
 use swarm_problem::list::{abbreviate, root_causes, withhold_admin_details};
 use swarm_problem::{CHECK_FAILED, Depth};
 use swarm_rpc::{ListProblemsRequest, ListProblemsResponse, problems_server};
@@ -45,8 +46,9 @@ impl problems_server::Problems for ProblemService {
         }
 
         let mut all = root_causes(all);
-        if client.is_some_and(|client| client.role() != ClientRole::Admin) {
+        if let Some(client) = client.filter(|client| client.role() != ClientRole::Admin) {
             withhold_admin_details(&mut all);
+            all.iter_mut().for_each(|problem| redact::problem(problem, &client));
         }
 
         // The limits are separate, so that nodes cannot displace the problems of the cluster.

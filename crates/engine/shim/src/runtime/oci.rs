@@ -30,7 +30,7 @@ use rustix::process::{WaitOptions, wait};
 use serde_json::Value;
 
 use super::pipe::{receive_descriptors, send_descriptors};
-use super::process::{reset_signals, search_path};
+use super::process::{program_name, reset_signals, search_path};
 use super::status::{EXIT_NOT_EXECUTABLE, NOT_FOUND};
 use super::stdio::ChildStdio;
 use super::{failure, read_plan, terminal};
@@ -250,7 +250,11 @@ fn with_exit_code(error: Failure, args: &[String], env: &[String], workdir: &str
     let dirs = if name.contains('/') { workdir } else { search_path(env) };
 
     let found = dirs.split(':').find_map(|dir| root.resolve(Path::new(dir).join(name)).ok());
-    let Some(file) = found else { return Failure { code: NOT_FOUND, ..error } };
+    let Some(file) = found else {
+        // The runtime's own message quotes the whole name, which can be a command line.
+        let message = format!("executable file not found: \"{}\"", program_name(name));
+        return Failure { message, code: NOT_FOUND };
+    };
 
     let metadata = fs::File::from(OwnedFd::from(file)).metadata();
     if metadata.is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0) {

@@ -127,7 +127,7 @@ pub fn find_executable(name: &str, search_path: &str) -> Result<PathBuf, Failure
 
 /// Shortens the name of a program for an error, which every role can read. A whole command line that
 /// was given as one word, such as `mysql -pSECRET`, loses its arguments.
-fn program_name(name: &str) -> String {
+pub(super) fn program_name(name: &str) -> String {
     match name.split_inclusive([' ', '\t', '\n', '=']).next() {
         Some(start) if start.len() < name.len() => format!("{}...", excerpt(start)),
         _ => excerpt(name),

@@ -44,7 +44,7 @@ fn summarize(context: &ControlContext, view: &View, name: &str) -> StackSummary 
     let stack = &*outcome::current(view, stored, context.clock.now());
     summary.latest = stack.revisions.last().cloned();
     summary.revision = stack.latest_revision();
-    summary.follow = stack.follow.clone();
+    summary.follow = crate::redact::follow(stack, context.client.as_ref());
     summary.drifted = drift::has_drifted(view, stack);
     summary.is_removed = history::is_removed(view, stack);
     summary
@@ -82,7 +82,7 @@ pub async fn get(
     Ok(GetStackResponse {
         revisions: stored.map(|stored| revisions_with_images(&view, stored)).unwrap_or_default(),
         modified: latest.is_some_and(|latest| !manifest::has_same_specs(latest, &current)),
-        follow: stored.and_then(|stored| stored.follow.clone()),
+        follow: stored.and_then(|stored| crate::redact::follow(stored, context.client.as_ref())),
         variables: stored.map(Stack::variable_values).unwrap_or_default().into_keys().collect(),
         recorded_variables: stored.map(|s| variables::recorded_names(&view, s)).unwrap_or_default(),
         drifted: stored.is_some_and(|stored| drift::has_drifted(&view, stored)),

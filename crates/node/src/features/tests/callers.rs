@@ -212,6 +212,26 @@ async fn plant_secrets(manager: &Manager) {
     }
 }
 
+/// Makes the stack `shop` follow a repository whose messages quote [`MARKER`].
+async fn plant_in_sync(manager: &Manager) {
+    let error = SyncError { message: MARKER.into(), ..SyncError::default() };
+    let status = FollowStatus {
+        state: SyncState::Retrying.into(),
+        failure: Some(error.clone()),
+        outage: Some(error),
+        warnings: vec![MARKER.into()],
+        ..FollowStatus::default()
+    };
+    let follow = Some(StackFollow { status: Some(status), ..StackFollow::default() });
+
+    let store = manager.store();
+    let result = store.transact(UnixTime::EPOCH, |tx| {
+        let stack = tx.view().by_name::<Stack>("shop").cloned().unwrap();
+        tx.update(Stack { follow: follow.clone(), ..stack })
+    });
+    result.await.unwrap();
+}
+
 fn plant_in_container(container: &mut ContainerSpec, password: &str) {
     let command = vec!["login".to_owned(), password.to_owned()];
     container.env.push(format!("PASSWORD={password}"));
@@ -260,11 +280,14 @@ async fn no_rpc_shows_the_secrets_of_a_stack_to_a_viewer_or_another_operator() {
     let first = TestManager::start().await;
     add_callers(&first.manager).await;
     plant_secrets(&first.manager).await;
+    plant_in_sync(&first.manager).await;
     let routes = first.manager.routes();
 
     // An admin sees the values, so the requests do reach the planted objects.
     let shown = rpcs_with_marker(&routes, "admin", &[Viewers]).await;
-    for method in ["/GetService", "/GetConfig", "/GetStack", "/DiffStack", "/ListRoutes"] {
+    for method in
+        ["/GetService", "/GetConfig", "/GetStack", "/ListStacks", "/DiffStack", "/ListRoutes"]
+    {
         assert!(shown.iter().any(|path| path.ends_with(method)), "{method}: {shown:?}");
     }
 
