@@ -12,8 +12,8 @@ use tonic::transport::Channel;
 use tonic::{Request, Status};
 
 /// Time without a session after which a node rejects all API clients, because any of them may have
-/// been revoked. Long enough for an election or the restart of a sole manager.
-const CLIENT_LIST_LIFETIME: Duration = Duration::from_secs(300);
+/// been revoked. It outlasts an election, and ends within a minute of the last heartbeat.
+const CLIENT_LIST_LIFETIME: Duration = Duration::from_secs(45);
 /// Further time for which these clients can read the metrics, and the last known managers can reach
 /// the containers. Both matter most during an outage.
 const OUTAGE_GRACE_PERIOD: Duration = Duration::from_secs(24 * 60 * 60);
@@ -63,7 +63,7 @@ impl SessionState {
     }
 
     /// Returns the first API client in the latest session message that matches the predicate,
-    /// unless the node has had no session for five minutes.
+    /// unless the node has had no session for 45 seconds.
     pub fn find_api_client(&self, predicate: impl Fn(&ApiClient) -> bool) -> Option<&ApiClient> {
         self.find_metrics_client(predicate).filter(|_| self.access_lists == AccessListAge::Recent)
     }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
 use swarm_access::error::ApiError;
+use swarm_api::id::Id;
 use swarm_api::time::{UnixTime, timestamp, to_std};
 use swarm_ca::pem_digest;
 use swarm_identity::ca::{Signer, issuing_digest, trusted_roots};
@@ -299,7 +300,23 @@ fn revoke(tx: &mut Transaction, reference: &str, now: UnixTime) -> Result<Vec<St
     }
     let stacks: BTreeSet<&String> = clients.iter().flat_map(|client| &client.stacks).collect();
     notes.extend(stacks.into_iter().filter_map(|stack| describe_unused_policy(tx.view(), stack)));
+    if person_ids.iter().any(|id| tx.view().get::<Person>(Id::new(id)).is_some()) {
+        notes.extend(describe_unreached_nodes(tx.view()));
+    }
     Ok(notes)
+}
+
+/// A proxy must accept tickets without a quorum, and cannot tell that from being cut off.
+fn describe_unreached_nodes(view: &View) -> Option<String> {
+    let unreached = view.all::<Node>().filter(|node| !node.is_ready());
+    let names: Vec<&str> = unreached.map(|node| node.trusted_name()).collect();
+    (!names.is_empty()).then(|| {
+        format!(
+            "These nodes are not connected: {}. If they still serve sites with sign-in, the sessions \
+             there last until the nodes reconnect, for at most 12 hours.",
+            names.join(", ")
+        )
+    })
 }
 
 /// Removes a client. For a provider, this also revokes everyone who has signed in through it.
