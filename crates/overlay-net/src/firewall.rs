@@ -6,7 +6,7 @@
 //! packets. See `docs/design/networking.md`.
 //!
 //! - `plan`: decides what to change; `report`: finds blocked traffic. Both are pure.
-//! - `input`: applies the firewall's input rules to published ports.
+//! - `input`, `unreadable`: apply the firewall's input rules to published ports.
 //! - `nftables`, `program`: make the changes through netlink or the firewall's own program.
 
 mod input;
@@ -14,6 +14,7 @@ mod nftables;
 mod plan;
 mod program;
 mod report;
+mod unreadable;
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -3,7 +3,7 @@
 //! A published port is translated and forwarded, so its packets never reach an input chain. The
 //! firewall's forward chains cannot decide either, because they see a port of the uplink. The input
 //! chains are therefore copied to this crate's table, where they check a new connection before its
-//! translation. A rule with a condition that the model does not cover is left out.
+//! translation. Where a rule cannot be copied, the copy assumes the worst: see `unreadable`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -11,8 +11,8 @@ use std::ops::RangeInclusive;
 use ipnet::IpNet;
 
 use super::plan::EXTERNAL_HOST;
-use super::report::{UFW_CHAIN, identify};
-use super::{FIREWALLD_TABLE, USER_CHAIN};
+use super::report::{UFW_CHAIN, identify, identify_backend};
+use super::{FIREWALLD_TABLE, USER_CHAIN, unreadable};
 use crate::host_alias;
 use crate::kernel::sysctl::Family;
 use crate::naming::UPLINK_PREFIX;
@@ -32,8 +32,6 @@ const BEFORE_TRANSLATION: Hook = Hook {
     hook_number: libc::NF_INET_PRE_ROUTING,
     priority: libc::NF_IP_PRI_MANGLE,
 };
-/// Maximum number of copies of one rule, which needs one for each combination of its ranges.
-const MAX_COPIES: usize = 4096;
 
 /// The ports that an input chain of the host's firewall closes to external clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -70,6 +68,7 @@ impl InputRules {
         let mut rules = Self::default();
         for table in tables {
             for chain in firewall_chains(table) {
+                let table = &unreadable::replace(table, Verdict::Drop);
                 let prefix = format!("firewall-{}", rules.entries.len());
                 let mut copier =
                     Copier { table, prefix, names: BTreeMap::new(), chains: &mut rules.chains };
@@ -179,9 +178,6 @@ fn with_condition(rules: Vec<Rule>, condition: &Condition) -> Vec<Rule> {
         let is_met = sample(Protocol::Tcp, None, None).satisfies(condition) == Some(true);
         return if is_met { rules } else { Vec::new() };
     }
-    if rules.len() * ranges.len() > MAX_COPIES {
-        return Vec::new();
-    }
 
     let mut extended = Vec::new();
     for rule in rules {
@@ -216,31 +212,49 @@ fn firewall_chains(table: &Table) -> Vec<&str> {
 /// interface.
 pub(super) fn closed_ports(table: &Table, external: Option<&Interface>) -> Vec<ClosedPorts> {
     let spans = port_spans(table);
+    let strict = unreadable::replace(table, Verdict::Drop);
+    let lenient = unreadable::replace(table, Verdict::Accept);
 
     let mut result = Vec::new();
     for chain in firewall_chains(table) {
-        let [tcp, udp] = [Protocol::Tcp, Protocol::Udp].map(|protocol| {
-            let mut closed: Vec<RangeInclusive<u16>> = Vec::new();
-            for span in &spans {
-                if !drops(table, chain, &sample(protocol, Some(*span.start()), external)) {
-                    continue;
-                }
-                match closed.last_mut() {
-                    Some(last) if last.end() + 1 == *span.start() => {
-                        *last = *last.start()..=*span.end();
-                    }
-                    _ => closed.push(span.clone()),
-                }
-            }
-            closed
-        });
+        let by_default = |packet: &Packet| drops(&lenient, chain, packet);
+        let by_unreadable_rule =
+            |packet: &Packet| drops(&strict, chain, packet) && !by_default(packet);
 
-        if !tcp.is_empty() || !udp.is_empty() {
-            let block = identify(table, chain);
-            result.push(ClosedPorts { program: block.program, chain: block.chain, tcp, udp });
+        // ufw and firewalld would add their rule after the unreadable one.
+        for (block, [tcp, udp]) in [
+            (identify(table, chain), select_ports(&spans, external, by_default)),
+            (identify_backend(table, chain), select_ports(&spans, external, by_unreadable_rule)),
+        ] {
+            if !tcp.is_empty() || !udp.is_empty() {
+                result.push(ClosedPorts { program: block.program, chain: block.chain, tcp, udp });
+            }
         }
     }
     result
+}
+
+/// Returns the TCP and UDP ports among `spans` for which a client's first packet `is_dropped`.
+fn select_ports(
+    spans: &[RangeInclusive<u16>],
+    external: Option<&Interface>,
+    is_dropped: impl Fn(&Packet) -> bool,
+) -> [Vec<RangeInclusive<u16>>; 2] {
+    [Protocol::Tcp, Protocol::Udp].map(|protocol| {
+        let mut closed: Vec<RangeInclusive<u16>> = Vec::new();
+        for span in spans {
+            if !is_dropped(&sample(protocol, Some(*span.start()), external)) {
+                continue;
+            }
+            match closed.last_mut() {
+                Some(last) if last.end() + 1 == *span.start() => {
+                    *last = *last.start()..=*span.end();
+                }
+                _ => closed.push(span.clone()),
+            }
+        }
+        closed
+    })
 }
 
 /// Splits the port numbers into spans that no rule of `table` distinguishes.

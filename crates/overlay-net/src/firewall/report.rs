@@ -143,21 +143,22 @@ impl Listener {
 
 /// Returns a block that names the chain and its program, and no traffic yet.
 pub(super) fn identify(table: &Table, chain: &str) -> FirewallBlock {
-    let mut chain = chain.to_owned();
     let program = if table.name.starts_with(FIREWALLD_TABLE) {
         "firewall-cmd"
     } else if table.chains.contains_key(UFW_CHAIN) {
         "ufw"
-    } else if let Some((_, family)) = table.backend.family()
-        && !is_iptables(table)
-    {
-        chain = format!("{family} {} {chain}", table.name);
-        "nft"
-    } else if table.backend == Backend::Legacy {
-        "iptables-legacy"
     } else {
-        "iptables"
+        return identify_backend(table, chain);
     };
+    FirewallBlock { program, chain: chain.to_owned(), ..FirewallBlock::default() }
+}
 
+/// Like [`identify`], but names the program that edits the chain directly.
+pub(super) fn identify_backend(table: &Table, chain: &str) -> FirewallBlock {
+    let (program, chain) = match table.backend.family() {
+        None => ("iptables-legacy", chain.to_owned()),
+        Some(_) if is_iptables(table) => ("iptables", chain.to_owned()),
+        Some((_, family)) => ("nft", format!("{family} {} {chain}", table.name)),
+    };
     FirewallBlock { program, chain, ..FirewallBlock::default() }
 }

@@ -93,6 +93,7 @@ pub(crate) enum Field {
     /// compare both at once. A condition on the source port alone tests only the leading two bytes.
     SourcePort,
     DestinationPort,
+    TcpFlags,
     InputName,
     InputIndex,
     OutputName,

@@ -29,7 +29,9 @@ const SOURCE_PORTS: PortMatch =
     PortMatch { field: Field::SourcePort, offset: 0, invert_flag: 0x01 };
 const DESTINATION_PORTS: PortMatch =
     PortMatch { field: Field::DestinationPort, offset: 4, invert_flag: 0x02 };
+const TCP_FLAGS_MASK: usize = 9;
 const TCP_INVERT_FLAGS: usize = 11;
+const XT_TCP_INV_FLAGS: u8 = 0x04;
 const UDP_INVERT_FLAGS: usize = 8;
 const PORT_LEN: usize = size_of::<u16>();
 
@@ -64,13 +66,25 @@ pub(super) fn conditions(name: &[u8], revision: u32, info: &[u8]) -> Vec<Conditi
     let conditions = match (name, revision) {
         (b"comment", _) => Some(Vec::new()),
         (b"addrtype", 1) => address_type(info),
-        (b"tcp", _) => ports(info, TCP_INVERT_FLAGS),
+        (b"tcp", _) => tcp(info),
         (b"udp", _) => ports(info, UDP_INVERT_FLAGS),
         (b"multiport", 1) => multiport(info),
         (b"conntrack", 2 | 3) => conntrack(info),
         _ => None,
     };
     conditions.unwrap_or_else(|| vec![Condition::Unknown])
+}
+
+/// Converts the ports and flags of a `tcp` match.
+fn tcp(info: &[u8]) -> Option<Vec<Condition>> {
+    let mut conditions = ports(info, TCP_INVERT_FLAGS)?;
+    if let &[mask, flags, invert_flags] = info.get(TCP_FLAGS_MASK..=TCP_INVERT_FLAGS)?
+        && mask != 0
+    {
+        let is_inverted = invert_flags & XT_TCP_INV_FLAGS != 0;
+        conditions.push(Condition::masked(Field::TcpFlags, &[mask], &[flags], is_inverted));
+    }
+    Some(conditions)
 }
 
 /// Converts the port ranges of a `tcp` or `udp` match.

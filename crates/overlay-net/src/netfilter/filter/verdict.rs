@@ -12,9 +12,11 @@ use crate::netfilter::uapi::{IPS_DST_NAT, NF_CT_STATE_ESTABLISHED, NF_CT_STATE_N
 use crate::table::Protocol;
 
 /// Maximum depth of nested jumps, as in nftables.
-const MAX_DEPTH: usize = 16;
+pub(crate) const MAX_DEPTH: usize = 16;
 /// An arbitrary ephemeral port.
 const SOURCE_PORT: u16 = 49_999;
+const TCP_SYN: u8 = 0x02;
+const TCP_ACK: u8 = 0x10;
 
 /// An IPv4 packet. Fields that are `None` are unknown.
 #[derive(Clone, Debug)]
@@ -232,6 +234,8 @@ impl Packet {
             Field::DestinationAddress => self.destination?.octets().to_vec(),
             Field::SourcePort => [SOURCE_PORT.to_be_bytes(), self.port?.to_be_bytes()].concat(),
             Field::DestinationPort => self.port?.to_be_bytes().to_vec(),
+            Field::TcpFlags if self.connection == Connection::Established => vec![TCP_ACK],
+            Field::TcpFlags => vec![TCP_SYN],
             Field::InputName => self.input.as_ref()?.padded_name(),
             Field::InputIndex => self.input.as_ref()?.index.to_ne_bytes().to_vec(),
             Field::OutputName => self.output.as_ref()?.padded_name(),

@@ -22,6 +22,7 @@ impl Rule {
             Field::SourcePort => self.payload(Header { length, ..SOURCE_PORT }),
             Field::DestinationPort => self.payload(Header { length, ..DESTINATION_PORT }),
             Field::Family
+            | Field::TcpFlags
             | Field::OutputName
             | Field::OutputIndex
             | Field::DestinationType

@@ -297,6 +297,30 @@ async fn published_port_obeys_the_input_rules_of_ufw() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root, iptables"]
+async fn unreadable_rule_closes_the_ports_that_it_could_protect() {
+    let cluster = TestCluster::new(1).await;
+    let Host { ns, net, .. } = &cluster.hosts[0];
+    enable_ufw(ns, "iptables-nft").await;
+    shell(ns, "iptables-nft -A ufw-user-input -p tcp --dport 8080 -j ACCEPT").await;
+    create_workload(&cluster).await;
+
+    for (rule, is_closed) in [
+        ("-m mark --mark 7 -j DROP", true),
+        ("-p tcp --dport 8080 -m mark --mark 7 -j ufw-not-local", true),
+        ("-p tcp --dport 22 -m mark --mark 7 -j DROP", false),
+        ("-p tcp ! --syn -j DROP", false),
+    ] {
+        shell(ns, &format!("iptables-nft -I INPUT {rule}")).await;
+        let closed = net.closed_ports().await.unwrap();
+        let entry = closed.iter().find(|entry| entry.tcp.iter().any(|ports| ports.contains(&8080)));
+        assert_eq!(entry.map(|entry| entry.program), is_closed.then_some("iptables"), "{rule}");
+        assert_eq!(is_open(&cluster, 8080).await, !is_closed, "{rule}");
+        shell(ns, "iptables-nft -D INPUT 1").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs root"]
 async fn published_port_obeys_the_zone_of_firewalld() {
     let cluster = TestCluster::new(1).await;

@@ -19,6 +19,7 @@ const SOURCE_ADDRESS_OFFSET: c_int = 12;
 const DESTINATION_ADDRESS_OFFSET: c_int = 16;
 const SOURCE_PORT_OFFSET: c_int = 0;
 const DESTINATION_PORT_OFFSET: c_int = 2;
+const TCP_FLAGS_OFFSET: c_int = 13;
 
 /// The elements of each set, sorted by key.
 pub(super) type Sets = BTreeMap<String, Vec<Element>>;
@@ -125,6 +126,7 @@ fn load(expression: &str, data: &[u8]) -> Option<Operand> {
             }
             (libc::NFT_PAYLOAD_TRANSPORT_HEADER, SOURCE_PORT_OFFSET) => Field::SourcePort,
             (libc::NFT_PAYLOAD_TRANSPORT_HEADER, DESTINATION_PORT_OFFSET) => Field::DestinationPort,
+            (libc::NFT_PAYLOAD_TRANSPORT_HEADER, TCP_FLAGS_OFFSET) => Field::TcpFlags,
             _ => return None,
         },
     };
