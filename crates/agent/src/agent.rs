@@ -14,7 +14,7 @@ use swarm_api::{DiskPressure, Node, PeerAssignment, Task};
 use swarm_ca::Credentials;
 use swarm_engine::spec::{Owner, RemoveVolumes};
 use swarm_engine::{Engine, EngineError};
-use swarm_overlay_net::NodeNet;
+use swarm_overlay_net::{KeptPort, NodeNet};
 use swarm_sandbox::Sandboxes;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -40,7 +40,7 @@ use crate::session::{self, SessionConfig};
 use crate::session_state::SessionState;
 use crate::sites::Sites;
 use crate::task_label::task_id_of;
-use crate::tasks::container::{DockerSockets, NodeContext, NodeExecutor};
+use crate::tasks::container::{DockerSockets, NodeContext, NodeExecutor, host_ports};
 use crate::tasks::lease::Lease;
 use crate::tasks::limit::ConcurrencyLimit;
 use crate::tasks::status_queue::StatusQueue;
@@ -100,6 +100,29 @@ fn state_error(path: &Path) -> impl FnOnce(std::io::Error) -> AgentError + use<>
     move |source| AgentError::State { path, source }
 }
 
+/// Subdirectory of the task store.
+const TASK_DIR: &str = "tasks";
+
+/// Returns the host-mode ports of the tasks in an agent's state directory, or `None` if it has no
+/// tasks. The agent must not be running. Blocking.
+pub fn stored_host_ports(state_dir: &Path) -> std::io::Result<Option<Vec<KeptPort>>> {
+    // Opening the store would create the directory, which marks the node as a member.
+    let dir = state_dir.join(TASK_DIR);
+    let tasks = if dir.exists() { TaskStore::open(&dir)?.load_tasks()? } else { Vec::new() };
+
+    let mut kept = Vec::new();
+    for task in &tasks {
+        for port in task.endpoint.iter().flat_map(|endpoint| &endpoint.ports) {
+            // The node cannot publish a port for which it has no address.
+            let requested = host_ports::requested(std::slice::from_ref(port)).unwrap_or_default();
+            kept.extend(
+                requested.into_iter().map(|port| KeptPort::of_service(&task.service_id, port)),
+            );
+        }
+    }
+    Ok((!tasks.is_empty()).then_some(kept))
+}
+
 /// Opens the task store and returns it with the IDs of the stored tasks.
 fn open_task_store(dir: &Path) -> Result<(TaskStore, BTreeSet<IdBuf<Task>>), AgentError> {
     let task_store = TaskStore::open(dir).map_err(state_error(dir))?;
@@ -138,7 +161,7 @@ impl Agent {
         let lease_renewals = watch::Sender::new(None);
         let lease = Lease::new(lease_renewals.subscribe());
 
-        let task_dir = config.state_dir.join("tasks");
+        let task_dir = config.state_dir.join(TASK_DIR);
         let (store, task_ids) = open_task_store(&task_dir)?;
         let machine = LocalMachine::open(&config.state_dir, &config.run_dir);
         let machine = Arc::new(machine.map_err(state_error(&config.run_dir))?);

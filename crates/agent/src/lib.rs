@@ -43,7 +43,9 @@ pub mod usage;
 pub mod volumes;
 
 pub use self::images::service::ImageService;
-pub use agent::{Agent, AgentConfig, AgentError, end_volume_operations, remove_containers};
+pub use agent::{
+    Agent, AgentConfig, AgentError, end_volume_operations, remove_containers, stored_host_ports,
+};
 pub use describe::NodeInfo;
 pub use local_state::LocalState;
 pub use peer_service::PeerService;

@@ -158,7 +158,7 @@ impl Host {
 
         let state_dir = StateDir::new(&args.state_dir);
         let runtime = budgets.runtime(Pool::Cluster).clone();
-        let network = NodeNetwork::open(&args, &state_dir, runtime).await?;
+        let network = NodeNetwork::open(&args, &state_dir, &engine, runtime).await?;
 
         // The Raft store may be on a separate disk.
         let disks = vec![args.state_dir.clone(), state_dir.raft_dir()];

@@ -11,8 +11,11 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use swarm_agent::http_proxy::{self, HttpProxyConfig, ProcessConfig};
-use swarm_overlay_net::{NetConfig, NetError, NodeNet, VXLAN_PORT};
+use swarm_engine::Engine;
+use swarm_overlay_net::{EarlierWorkload, KeptPort, NetConfig, NetError, NodeNet, VXLAN_PORT};
 use swarm_sandbox::{DnsProcessConfig, NetOpener, Sandboxes, SandboxesConfig};
+use swarm_standalone::Containers;
+use swarm_standalone::host_config::ContainerSettings;
 use swarm_throttle::Backoff;
 use tokio::runtime::Handle;
 use tokio::sync::OnceCell;
@@ -41,7 +44,12 @@ pub struct NodeNetwork {
 
 impl NodeNetwork {
     /// Loads the local networks. The data plane's background tasks will run on `runtime`.
-    pub async fn open(args: &Args, state_dir: &StateDir, runtime: Handle) -> Result<Self> {
+    pub async fn open(
+        args: &Args,
+        state_dir: &StateDir,
+        engine: &Engine,
+        runtime: Handle,
+    ) -> Result<Self> {
         let wireguard =
             args.helper_path(args.wireguard_path.as_ref(), WIREGUARD_BINARY, "--wireguard-path")?;
         let dns = args.helper_path(args.dns_path.as_ref(), DNS_BINARY, "--dns-path")?;
@@ -55,6 +63,7 @@ impl NodeNetwork {
             fast_path: args.network.fast_path,
             state_dir: state_dir.clone(),
             host_state_dir: args.state_dir.clone(),
+            earlier_workload: earlier_workload(args, state_dir, engine).await?,
         });
 
         let shared = data_plane.clone();
@@ -120,6 +129,7 @@ struct DataPlane {
     fast_path: bool,
     state_dir: StateDir,
     host_state_dir: PathBuf,
+    earlier_workload: Option<EarlierWorkload>,
 }
 
 impl DataPlane {
@@ -148,11 +158,40 @@ impl DataPlane {
             manage_firewall: self.manage_firewall,
             fast_path: self.fast_path,
             is_cluster_member: self.state_dir.has_membership(),
+            earlier_workload: self.earlier_workload.clone(),
         };
 
         let net = self.net.get_or_try_init(|| open_data_plane(config)).await;
         net.cloned().context("failed to initialize node networking")
     }
+}
+
+/// Returns the containers and tasks that a daemon finds at the first start after an upgrade from 0.1.
+async fn earlier_workload(
+    args: &Args,
+    state_dir: &StateDir,
+    engine: &Engine,
+) -> Result<Option<EarlierWorkload>> {
+    if EarlierWorkload::is_recorded(&args.state_dir) {
+        return Ok(None);
+    }
+
+    let agent_dir = state_dir.agent_dir();
+    let read = tokio::task::spawn_blocking(move || swarm_agent::stored_host_ports(&agent_dir));
+    let task_ports = read.await?.context("failed to read the stored tasks")?;
+    let containers = engine.list();
+    if task_ports.is_none() && containers.is_empty() {
+        return Ok(None);
+    }
+
+    let mut ports = task_ports.unwrap_or_default();
+    for container in &containers {
+        let settings = ContainerSettings::from_container(container);
+        if settings.publish_all || !settings.ports.is_empty() {
+            ports.push(KeptPort::Container { sandbox_id: Containers::sandbox_id(&container.id) });
+        }
+    }
+    Ok(Some(EarlierWorkload { ports }))
 }
 
 async fn open_data_plane(config: NetConfig) -> Result<NodeNet, NetError> {

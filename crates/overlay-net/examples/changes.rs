@@ -65,6 +65,7 @@ async fn measure(dir: &std::path::Path, pins: &[std::path::PathBuf; 2]) -> Bench
         manage_firewall: true,
         fast_path: true,
         is_cluster_member: false,
+        earlier_workload: None,
     })
     .await?;
     let mut table = table();

@@ -5,12 +5,13 @@
 //! override another table. The accept rules are therefore added to the tables that drop forwarded
 //! packets. See `docs/design/networking.md`.
 //!
-//! - `plan`: decides what to change; `report`: finds blocked traffic. Both are pure.
+//! - `plan`, `outbound`: decide what to change; `report`: finds blocked traffic. All are pure.
 //! - `input`, `unreadable`: apply the firewall's input rules to published ports.
 //! - `nftables`, `program`: make the changes through netlink or the firewall's own program.
 
 mod input;
 mod nftables;
+mod outbound;
 mod plan;
 mod program;
 mod report;
@@ -31,12 +32,14 @@ pub(crate) use self::report::{Listener, blocks, output_block};
 use crate::change::{Changes, ObjectKind};
 use crate::error::{Context, Result};
 use crate::kernel::netns::NetNs;
-use crate::netfilter::filter::{self, Table};
+use crate::netfilter::filter::{self, Backend, Table};
 use crate::netfilter::nftables::read_generation;
 use crate::netlink::message::Socket;
 
 /// Chain with the accept rules.
 const FORWARD_CHAIN: &str = "SWARMD-FORWARD";
+/// Chain that accepts the new outbound connections that none of the firewall's rules has matched.
+const OUTBOUND_CHAIN: &str = "SWARMD-OUTBOUND";
 /// Chain for the administrator's rules. It is evaluated before the accept rules and is never
 /// modified.
 const USER_CHAIN: &str = "SWARMD-USER";
@@ -58,6 +61,8 @@ pub(crate) struct HostFirewall {
     socket: Arc<Mutex<Socket>>,
     /// Whether accept rules may be added.
     is_managed: bool,
+    /// Whether containers may connect outward although the firewall denies that by default.
+    pub keeps_outbound: bool,
     /// File that exists while the uplinks are in a firewalld zone that this crate added them to.
     zone_marker: PathBuf,
     /// Whether the node has had a network since the daemon started.
@@ -81,6 +86,7 @@ impl HostFirewall {
             ns: ns.clone(),
             socket: Arc::new(Mutex::new(Socket::open_netfilter(ns).await?)),
             is_managed,
+            keeps_outbound: false,
             zone_marker,
             was_needed: false,
             generation: None,
@@ -95,6 +101,12 @@ impl HostFirewall {
     /// Returns the tables as of the last [`HostFirewall::reconcile`].
     pub fn tables(&self) -> impl Iterator<Item = &Table> {
         self.nftables_tables.iter().chain(&self.legacy_table)
+    }
+
+    /// Returns whether a table drops the host's outbound IPv4 connections by default. Many hosts drop
+    /// all of IPv6 only to disable it.
+    pub fn denies_outbound(&self) -> bool {
+        self.tables().any(|table| table.backend != Backend::Ip6 && outbound::is_denied(table))
     }
 
     /// Returns the rules for published ports as of the last [`HostFirewall::refresh`].
@@ -157,7 +169,8 @@ impl HostFirewall {
     /// otherwise.
     async fn plan(&self, forwarding: &Forwarding) -> Vec<Action> {
         if self.is_managed && forwarding.is_needed {
-            return self.tables().filter_map(|table| plan::allow(table, forwarding)).collect();
+            let allow = |table: &Table| plan::allow(table, forwarding, self.keeps_outbound);
+            return self.tables().filter_map(allow).collect();
         }
 
         // The uplinks must leave the firewalld zone if they were added to it. The marker records

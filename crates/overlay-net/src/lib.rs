@@ -76,7 +76,7 @@ pub use link_options::{
 pub use node::{
     DueRepairs, NetConfig, NodeNet, Repair, SandboxConfig, VXLAN_PORT, read_host_routes,
 };
-pub use node::{FlowMonitor, RemoteParties};
+pub use node::{EarlierWorkload, FlowMonitor, KeptPort, RemoteParties};
 pub use node::{PeerClaim, PortConflict, PortReport, RelayedPort, find_port_holder};
 pub use policy::table::{Member, NodeServices, Policies, PolicyTable, PortClients, ServiceTasks};
 pub use port_owner::{PortClaim, PortHandover, PortHolder, PortOwner};

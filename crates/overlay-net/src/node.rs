@@ -63,6 +63,7 @@ use self::forwarding::Forwarding;
 pub use self::host::read_host_routes;
 use self::ingress_claim::IngressClaim;
 pub use self::ingress_ports::{PortConflict, PortReport};
+pub use self::kept_ports::{EarlierWorkload, KeptPort};
 use self::listeners::SocketHolders;
 pub use self::listeners::find_port_holder;
 use self::namespace::{NamespaceFactory, ReservedIds};
@@ -89,7 +90,7 @@ use crate::network::{
     Host, KernelState, Network, NodeRuleInputs, ObservedState, ReplacedState, ruleset,
 };
 use crate::port_owner::{PortClaim, PortHandover};
-use crate::record::{NetworkRecord, PublishedPort, RecordStore, SandboxRecord};
+use crate::record::{NetworkRecord, RecordStore, SandboxRecord};
 use crate::rules::host::HostRules;
 use crate::table::{ApplyResult, Attachment, IngressPort, NetworkTable, require_ipv4, validate_id};
 use crate::tunnel::Tunnel;
@@ -125,6 +126,8 @@ pub struct NetConfig {
     /// Whether the node is already in a cluster. It then protects its own services from confined
     /// tasks without waiting for [`NodeNet::set_policies`].
     pub is_cluster_member: bool,
+    /// Set if a release that ignored the host's firewall has left containers on this node.
+    pub earlier_workload: Option<EarlierWorkload>,
 }
 
 /// Handle to this node's data plane. Cheap to clone.
@@ -177,7 +180,7 @@ struct State {
     policy: PolicyState,
     /// The input rules of the host's firewall, and the ports that they do not apply to.
     input_rules: Arc<InputRules>,
-    kept_ports: BTreeSet<PublishedPort>,
+    kept_ports: BTreeSet<KeptPort>,
     forwarding: Forwarding,
     fast_path: FastPath,
     /// Conntrack table of the host namespace.

@@ -29,9 +29,10 @@ use crate::kernel::sysctl::Family;
 use crate::kernel::user_namespace::NewUserns;
 use crate::link_options::{Egress, InterfaceName, UplinkOptions};
 use crate::naming;
+use crate::node::KeptPort;
 use crate::node::PeerClaim;
 use crate::policy::table::{Member, NodeServices, Policies};
-use crate::port_owner::{PortClaim, PortHandover, PortOwner};
+use crate::port_owner::{PortHandover, PortOwner};
 use crate::table::{Attachment, HostPort, IngressPort, Ipv6Subnet, NetworkTable};
 use crate::uplink::Slot;
 
@@ -47,7 +48,8 @@ const PORTS_FILE: &str = "published-ports.json";
 /// Durable record of the peers' addresses that need a confirmation.
 const PEER_CLAIMS_FILE: &str = "peer-addresses.json";
 /// Durable record of the ports that the host's input rules do not apply to.
-const KEPT_PORTS_FILE: &str = "kept-ports.json";
+pub(crate) const KEPT_PORTS_FILE: &str = "kept-ports.json";
+const KEPT_OUTBOUND_FILE: &str = "kept-outbound";
 
 /// Persistent state of a network on this node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -202,14 +204,6 @@ pub(crate) struct IngressRecord {
     pub earlier: Vec<PortOwner>,
 }
 
-/// A port and its publisher.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct PublishedPort {
-    /// The service's name for the routing mesh, its ID for a host port, or else the sandbox's ID.
-    pub publisher: String,
-    pub claim: PortClaim,
-}
-
 /// Store for records and namespace pins.
 #[derive(Clone)]
 pub(crate) struct RecordStore {
@@ -354,15 +348,24 @@ impl RecordStore {
 
     /// Loads the ports that the host's input rules do not apply to. Returns `None` if they have
     /// never been recorded. A damaged record counts as empty.
-    pub async fn load_kept_ports(&self) -> Option<BTreeSet<PublishedPort>> {
+    pub async fn load_kept_ports(&self) -> Option<BTreeSet<KeptPort>> {
         load(&self.host_state_dir.join(KEPT_PORTS_FILE)).await.unwrap_or_else(|error| {
             tracing::warn!(%error, "ignoring damaged network record");
             Some(BTreeSet::new())
         })
     }
 
-    pub async fn update_kept_ports(&self, ports: &BTreeSet<PublishedPort>) -> Result<()> {
+    pub async fn update_kept_ports(&self, ports: &BTreeSet<KeptPort>) -> Result<()> {
         self.update(self.host_state_dir.join(KEPT_PORTS_FILE), ports).await
+    }
+
+    /// Returns whether containers may connect outward although the firewall denies that by default.
+    pub async fn keeps_outbound(&self) -> bool {
+        fs::try_exists(self.host_state_dir.join(KEPT_OUTBOUND_FILE)).await.unwrap_or(false)
+    }
+
+    pub async fn keep_outbound(&self) -> Result<()> {
+        self.update(self.host_state_dir.join(KEPT_OUTBOUND_FILE), &true).await
     }
 
     /// Loads the data-path addresses of the other nodes.

@@ -13,7 +13,7 @@ mod drain;
 mod error;
 mod files;
 mod hook;
-mod host_ports;
+pub(crate) mod host_ports;
 mod images;
 mod joined;
 mod observe;

@@ -315,7 +315,7 @@ impl Containers {
     }
 
     /// Returns the data plane's sandbox ID for a container's network namespace.
-    pub(crate) fn sandbox_id(id: &str) -> String {
+    pub fn sandbox_id(id: &str) -> String {
         format!("{NODE_LOCAL_PREFIX}{id}")
     }
 

@@ -71,6 +71,7 @@ impl Testbed {
             manage_firewall: true,
             fast_path: true,
             is_cluster_member: false,
+            earlier_workload: None,
         };
         Ok(Host { ns, net: NodeNet::open(config).await?, run_dir })
     }

@@ -1,7 +1,7 @@
 //! Encodes an edit as an nftables transaction.
 
 use super::plan::{Edit, Goal};
-use super::{DOCKER_ISOLATION_CHAIN, FORWARD_CHAIN, USER_CHAIN};
+use super::{DOCKER_ISOLATION_CHAIN, FORWARD_CHAIN, OUTBOUND_CHAIN, USER_CHAIN};
 use crate::naming::UPLINK_PREFIX;
 use crate::netfilter::batch::Batch;
 use crate::netfilter::batch::third_party::{Position, ThirdPartyBatch};
@@ -9,9 +9,11 @@ use crate::netfilter::rule::Rule;
 
 pub(super) fn batch(family: u8, edit: &Edit) -> Batch {
     let mut batch = ThirdPartyBatch::new(family, &edit.table);
-    for (chain, handle) in &edit.old_jumps {
+    for (chain, handle, _) in &edit.old_jumps {
         batch.delete_rule(chain, *handle);
     }
+    batch.add_chain(OUTBOUND_CHAIN);
+    batch.flush_chain(OUTBOUND_CHAIN);
 
     match &edit.goal {
         Goal::Install { jumps, isolates_docker, .. } => {
@@ -22,17 +24,21 @@ pub(super) fn batch(family: u8, edit: &Edit) -> Batch {
                 batch.add_rule(FORWARD_CHAIN, Position::Last, &rule);
             }
 
+            let accept = Rule::new().iifname_prefix(UPLINK_PREFIX).counter().accept();
+            batch.add_rule(OUTBOUND_CHAIN, Position::Last, &accept);
+
+            if let Some(jump) = jumps.iter().find(|jump| jump.adds_chain) {
+                batch.add_forward_chain(&jump.chain);
+            }
             for jump in jumps {
-                if jump.adds_chain {
-                    batch.add_forward_chain(&jump.chain);
-                }
                 let position = jump.after.map_or(Position::First, Position::After);
-                batch.add_rule(&jump.chain, position, &Rule::new().counter().jump(FORWARD_CHAIN));
+                batch.add_rule(&jump.chain, position, &Rule::new().counter().jump(jump.target));
             }
         }
         Goal::Remove { deletes_user_chain } => {
             batch.flush_chain(FORWARD_CHAIN);
             batch.delete_chain(FORWARD_CHAIN);
+            batch.delete_chain(OUTBOUND_CHAIN);
             if *deletes_user_chain {
                 batch.delete_chain(USER_CHAIN);
             }
@@ -52,6 +58,11 @@ fn forward_rules(is_iptables: bool, isolates_docker: bool) -> Vec<Rule> {
     if isolates_docker {
         rules.push(outbound().counter().jump(DOCKER_ISOLATION_CHAIN));
     }
+
+    // A new connection to the outside is left to the firewall's rules, and then to `OUTBOUND_CHAIN`.
+    let new = if is_iptables { outbound().xt_new() } else { outbound().ct_state_new() };
+    rules.push(outbound().oifname_prefix(UPLINK_PREFIX).counter().accept());
+    rules.push(new.counter().leave_chain());
     rules.push(outbound().counter().accept());
 
     if is_iptables {

@@ -2,7 +2,10 @@
 
 use std::net::Ipv4Addr;
 
-use super::{DOCKER_ISOLATION_CHAIN, FIREWALLD_TABLE, FIREWALLD_ZONE, FORWARD_CHAIN, USER_CHAIN};
+use super::{
+    DOCKER_ISOLATION_CHAIN, FIREWALLD_TABLE, FIREWALLD_ZONE, FORWARD_CHAIN, OUTBOUND_CHAIN,
+    USER_CHAIN, outbound,
+};
 use crate::naming;
 use crate::netfilter::filter::verdict::{Connection, Interface, Packet, Uncertain};
 use crate::netfilter::filter::{Backend, Rule, Table, Verdict};
@@ -44,8 +47,8 @@ pub(super) struct Edit {
     /// Whether `iptables` manages the table. If so, the rules must use its `conntrack` match,
     /// because `iptables` cannot list a table that contains native conntrack expressions.
     pub is_iptables: bool,
-    /// Chain and handle of each jump to delete.
-    pub old_jumps: Vec<(String, u64)>,
+    /// Chain, handle and target of each jump to delete.
+    pub old_jumps: Vec<(String, u64, String)>,
     pub goal: Goal,
 }
 
@@ -57,11 +60,14 @@ pub(super) enum Goal {
     Remove { deletes_user_chain: bool },
 }
 
-/// A jump from a base chain to [`FORWARD_CHAIN`].
+/// A jump from a base chain to [`FORWARD_CHAIN`] or [`OUTBOUND_CHAIN`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Jump {
     pub chain: String,
-    /// Handle of the preceding rule, or `None` for the start of the chain.
+    pub target: &'static str,
+    /// Number of the firewall's rules that precede the jump.
+    pub index: usize,
+    /// Handle of the last of these rules, or `None` for the start of the chain.
     pub after: Option<u64>,
     /// Whether the base chain must be created.
     pub adds_chain: bool,
@@ -118,13 +124,17 @@ impl Forwarding {
 
 /// Returns the change that lets container traffic through `table`, or `None` if no change is
 /// needed. A table that does not drop the traffic is left alone, unless it has a [`USER_CHAIN`]
-/// that must take effect.
-pub(super) fn allow(table: &Table, forwarding: &Forwarding) -> Option<Action> {
+/// that must take effect. `keeps_outbound` overrides a firewall that denies outbound connections.
+pub(super) fn allow(
+    table: &Table,
+    forwarding: &Forwarding,
+    keeps_outbound: bool,
+) -> Option<Action> {
     if table.backend == Backend::Ip6 && !forwarding.has_ipv6_egress {
         return remove_chains(table);
     }
 
-    let packets = forwarding.packets();
+    let mut packets = forwarding.packets();
     if table.name.starts_with(FIREWALLD_TABLE) {
         return allow_in_firewalld(table, packets);
     }
@@ -135,15 +145,19 @@ pub(super) fn allow(table: &Table, forwarding: &Forwarding) -> Option<Action> {
     let isolates_docker = table.chains.contains_key(DOCKER_ISOLATION_CHAIN)
         && !packets.iter().any(|packet| table.has_drop_rule(DOCKER_ISOLATION_CHAIN, packet));
 
+    let allows_outbound = keeps_outbound || !outbound::is_denied(table);
+    packets.retain(|packet| allows_outbound || packet.connection != Connection::New);
+
     // Check whether `FORWARD_CHAIN` is up to date. Counting its jumps suffices: if one of its
     // accept rules is missing, a sample packet is dropped below.
     let isolation_jumps = if isolates_docker { 1 } else { 0 };
     let is_complete = count_jumps(table, USER_CHAIN) == USER_JUMPS
-        && count_jumps(table, DOCKER_ISOLATION_CHAIN) == isolation_jumps;
+        && count_jumps(table, DOCKER_ISOLATION_CHAIN) == isolation_jumps
+        && table.chains.contains_key(OUTBOUND_CHAIN);
 
     let mut chains = Vec::new();
     for chain in table.base_chains(libc::NF_INET_FORWARD) {
-        let is_installed = is_complete && table.rules(chain).iter().any(is_own_jump);
+        let is_installed = is_complete && has_jumps(table, chain, allows_outbound);
         let bypasses_user_chain = has_user_chain && !is_installed;
         if bypasses_user_chain || drops_any(table, chain, &packets) {
             chains.push(chain);
@@ -157,7 +171,7 @@ pub(super) fn allow(table: &Table, forwarding: &Forwarding) -> Option<Action> {
         return None;
     }
 
-    let jumps = chains.iter().map(|chain| new_jump(table, chain)).collect();
+    let jumps = chains.iter().flat_map(|chain| new_jumps(table, chain, allows_outbound)).collect();
     let goal = Goal::Install { jumps, adds_user_chain: !has_user_chain, isolates_docker };
     Some(edit(table, &chains, goal))
 }
@@ -244,8 +258,11 @@ pub(super) fn is_iptables(table: &Table) -> bool {
 fn edit(table: &Table, chains: &[&str], goal: Goal) -> Action {
     let mut old_jumps = Vec::new();
     for chain in chains {
-        let jumps = table.rules(chain).iter().filter(|rule| is_own_jump(rule));
-        old_jumps.extend(jumps.map(|rule| ((*chain).to_owned(), rule.handle)));
+        for rule in table.rules(chain) {
+            if let Some(target) = own_target(rule) {
+                old_jumps.push(((*chain).to_owned(), rule.handle, target.to_owned()));
+            }
+        }
     }
 
     Action::Edit(Edit {
@@ -257,19 +274,53 @@ fn edit(table: &Table, chains: &[&str], goal: Goal) -> Action {
     })
 }
 
-/// Returns a jump that is placed after Docker's own jumps, which Docker inserts at the start of the
-/// chain. `DOCKER-USER` and the isolation of Docker's containers then apply regardless of which
-/// daemon started first.
-fn new_jump(table: &Table, chain: &str) -> Jump {
-    let after =
-        table.rules(chain).iter().rfind(|rule| is_docker_jump(rule)).map(|rule| rule.handle);
-    Jump { chain: chain.to_owned(), after, adds_chain: !table.chains.contains_key(chain) }
+/// Returns the jumps of a chain, from the last to the first, so that inserting one does not move the
+/// place of the next.
+///
+/// The first follows Docker's own jumps, which Docker inserts at the start of the chain.
+/// `DOCKER-USER` and the isolation of Docker's containers then apply regardless of which daemon
+/// started first.
+fn new_jumps(table: &Table, chain: &str, allows_outbound: bool) -> Vec<Jump> {
+    let rules: Vec<&Rule> =
+        table.rules(chain).iter().filter(|rule| own_target(rule).is_none()).collect();
+    let jump = |target, index: usize| Jump {
+        chain: chain.to_owned(),
+        target,
+        index,
+        after: rules[..index].last().map(|rule| rule.handle),
+        adds_chain: !table.chains.contains_key(chain),
+    };
+
+    let first = rules.iter().rposition(|rule| is_docker_jump(rule)).map_or(0, |index| index + 1);
+    let before_default =
+        rules[first..].iter().take_while(|rule| !outbound::starts_default(table, rule));
+    let last = first + before_default.count();
+
+    let mut jumps = Vec::from_iter(allows_outbound.then(|| jump(OUTBOUND_CHAIN, last)));
+    jumps.push(jump(FORWARD_CHAIN, first));
+    jumps
+}
+
+/// Returns whether `chain` has its jumps. That to [`OUTBOUND_CHAIN`] must also be in its place, or it
+/// would bypass the rules that were appended since.
+fn has_jumps(table: &Table, chain: &str, allows_outbound: bool) -> bool {
+    let rules = table.rules(chain);
+    let find = |target: &str| rules.iter().position(|rule| own_target(rule) == Some(target));
+    let after = find(OUTBOUND_CHAIN).map(|index| {
+        rules[..index].iter().rfind(|rule| own_target(rule).is_none()).map(|rule| rule.handle)
+    });
+
+    let wanted = new_jumps(table, chain, allows_outbound);
+    let wanted = wanted.iter().find(|jump| jump.target == OUTBOUND_CHAIN);
+    find(FORWARD_CHAIN).is_some() && after == wanted.map(|jump| jump.after)
 }
 
 fn is_docker_jump(rule: &Rule) -> bool {
     rule.jump_target().is_some_and(|target| target.starts_with(DOCKER_CHAIN_PREFIX))
 }
 
-fn is_own_jump(rule: &Rule) -> bool {
-    rule.conditions.is_empty() && rule.jump_target() == Some(FORWARD_CHAIN)
+/// Returns the target of a jump that [`allow`] has added.
+fn own_target(rule: &Rule) -> Option<&str> {
+    let target = rule.jump_target().filter(|_| rule.conditions.is_empty())?;
+    [FORWARD_CHAIN, OUTBOUND_CHAIN].contains(&target).then_some(target)
 }

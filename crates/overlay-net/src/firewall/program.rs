@@ -11,7 +11,7 @@ use tokio::runtime::Handle;
 use tokio::time::timeout;
 
 use super::plan::{Edit, Goal};
-use super::{DOCKER_ISOLATION_CHAIN, FIREWALLD_ZONE, FORWARD_CHAIN, USER_CHAIN};
+use super::{DOCKER_ISOLATION_CHAIN, FIREWALLD_ZONE, FORWARD_CHAIN, OUTBOUND_CHAIN, USER_CHAIN};
 use crate::error::{Context, Result};
 use crate::kernel::netns::NetNs;
 use crate::naming::UPLINK_PREFIX;
@@ -54,7 +54,8 @@ pub(super) async fn edit_legacy_table(ns: &NetNs, edit: &Edit) -> Result<()> {
 fn restore_script(edit: &Edit) -> String {
     // Declaring the chain creates or flushes it.
     let mut lines = vec![format!("*{}", edit.table), format!(":{FORWARD_CHAIN} - [0:0]")];
-    lines.extend(edit.old_jumps.iter().map(|(chain, _)| format!("-D {chain} -j {FORWARD_CHAIN}")));
+    lines.push(format!(":{OUTBOUND_CHAIN} - [0:0]"));
+    lines.extend(edit.old_jumps.iter().map(|(chain, _, target)| format!("-D {chain} -j {target}")));
 
     match &edit.goal {
         Goal::Install { jumps, adds_user_chain, isolates_docker } => {
@@ -72,23 +73,21 @@ fn restore_script(edit: &Edit) -> String {
                 lines.push(format!("-A {FORWARD_CHAIN} -i {UPLINK_PREFIX}+ -j {target}"));
             }
             lines.extend([
+                format!("-A {FORWARD_CHAIN} -i {UPLINK_PREFIX}+ -o {UPLINK_PREFIX}+ -j ACCEPT"),
+                format!(
+                    "-A {FORWARD_CHAIN} -i {UPLINK_PREFIX}+ -m conntrack --ctstate NEW -j RETURN"
+                ),
                 format!("-A {FORWARD_CHAIN} -i {UPLINK_PREFIX}+ -j ACCEPT"),
                 format!("-A {FORWARD_CHAIN} -o {UPLINK_PREFIX}+ {states} -j ACCEPT"),
+                format!("-A {OUTBOUND_CHAIN} -i {UPLINK_PREFIX}+ -j ACCEPT"),
             ]);
 
             for jump in jumps {
-                // In a legacy table, a handle is the rule's number, counted from 1. The new jump
-                // follows the rule `preceding`, where 0 stands for the start of the chain. That
-                // rule has moved up by one for each old jump that this script deletes before it.
-                let preceding = jump.after.unwrap_or(0);
-                let deleted_before =
-                    edit.old_jumps.iter().filter(|(_, number)| *number < preceding).count();
-                let number = preceding + 1 - deleted_before as u64;
-                lines.push(format!("-I {} {number} -j {FORWARD_CHAIN}", jump.chain));
+                lines.push(format!("-I {} {} -j {}", jump.chain, jump.index + 1, jump.target));
             }
         }
         Goal::Remove { deletes_user_chain } => {
-            lines.push(format!("-X {FORWARD_CHAIN}"));
+            lines.extend([FORWARD_CHAIN, OUTBOUND_CHAIN].map(|chain| format!("-X {chain}")));
             if *deletes_user_chain {
                 lines.push(format!("-X {USER_CHAIN}"));
             }

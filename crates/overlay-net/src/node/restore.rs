@@ -70,6 +70,15 @@ impl NodeNet {
             }
         };
 
+        // An upgrade must not take the outbound connections from what is running.
+        let is_upgrade =
+            config.earlier_workload.is_some() && records.load_kept_ports().await.is_none();
+        let keeps_outbound = is_upgrade && firewall.denies_outbound();
+        if keeps_outbound {
+            records.keep_outbound().await?;
+        }
+        firewall.keeps_outbound = keeps_outbound || records.keeps_outbound().await;
+
         let state = State {
             networks: restore_networks(&records).await?,
             sandboxes: restore_sandboxes(&records, &host_ns).await?,
@@ -127,7 +136,7 @@ impl NodeNet {
         let node = Self { inner: Arc::new(inner) };
         let mut state = node.inner.state.lock().await;
         node.publish_egress_denied(&state);
-        node.restore_kept_ports(&mut state, has_firewall).await?;
+        node.restore_kept_ports(&mut state, config.earlier_workload, has_firewall).await?;
         node.set_host_rules(&mut state, &mut Changes::default()).await?;
         drop(state);
         Ok(node)

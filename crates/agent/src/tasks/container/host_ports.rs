@@ -12,13 +12,13 @@ use crate::networks::plan;
 
 #[derive(Debug, thiserror::Error)]
 #[error("failed to publish port {port}: this node has no address in {host_ip}")]
-pub(super) struct NoAddress {
+pub(crate) struct NoAddress {
     port: u16,
     host_ip: String,
 }
 
 /// Returns the host-mode ports among `ports`.
-pub(super) fn requested(ports: &[PortConfig]) -> Result<Vec<HostPort>, NoAddress> {
+pub(crate) fn requested(ports: &[PortConfig]) -> Result<Vec<HostPort>, NoAddress> {
     let mut requested = Vec::new();
     for port in ports.iter().filter(|port| port.mode() == PublishMode::Host && port.target != 0) {
         let Ok(published) = u16::try_from(port.published) else { continue };

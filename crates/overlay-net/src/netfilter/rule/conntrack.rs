@@ -51,7 +51,16 @@ impl Rule {
 
     /// The `iptables` match `-m conntrack --ctstate RELATED,ESTABLISHED,DNAT`.
     pub fn xt_established_or_dnat(self) -> Self {
-        let info = conntrack_match_info(ESTABLISHED_OR_RELATED as u16 | XT_STATE_DNAT);
+        self.xt_state(ESTABLISHED_OR_RELATED as u16 | XT_STATE_DNAT)
+    }
+
+    /// The `iptables` match `-m conntrack --ctstate NEW`.
+    pub fn xt_new(self) -> Self {
+        self.xt_state(NF_CT_STATE_NEW as u16)
+    }
+
+    fn xt_state(self, states: u16) -> Self {
+        let info = conntrack_match_info(states);
         self.expression("match", |body| {
             body.string(NFTA_MATCH_NAME, "conntrack");
             body.be32(NFTA_MATCH_REV, CONNTRACK_REVISION);

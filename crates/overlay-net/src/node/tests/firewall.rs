@@ -5,7 +5,7 @@ use std::process::Command;
 use super::harness::*;
 use crate::firewall::FirewallBlock;
 use crate::kernel::netns::NetNs;
-use crate::node::{NetConfig, NodeNet};
+use crate::node::{EarlierWorkload, KeptPort, NetConfig, NodeNet};
 use crate::table::Protocol;
 
 const IPTABLES: [&str; 2] = ["iptables-nft", "iptables-legacy"];
@@ -56,13 +56,17 @@ async fn iptables_rules_are_added_after_docker_repaired_and_removed() {
         assert_connectivity(&cluster, &container).await;
         let expected = "-A FORWARD -j DOCKER-USER\n\
              -A FORWARD -j SWARMD-FORWARD\n\
+             -A FORWARD -j SWARMD-OUTBOUND\n\
              -A SWARMD-FORWARD -i swarmd+ -j SWARMD-USER\n\
              -A SWARMD-FORWARD -o swarmd+ -j SWARMD-USER\n\
+             -A SWARMD-FORWARD -i swarmd+ -o swarmd+ -j ACCEPT\n\
+             -A SWARMD-FORWARD -i swarmd+ -m conntrack --ctstate NEW -j RETURN\n\
              -A SWARMD-FORWARD -i swarmd+ -j ACCEPT\n\
-             -A SWARMD-FORWARD -o swarmd+ -m conntrack --ctstate RELATED,ESTABLISHED,DNAT -j ACCEPT\n";
+             -A SWARMD-FORWARD -o swarmd+ -m conntrack --ctstate RELATED,ESTABLISHED,DNAT -j ACCEPT\n\
+             -A SWARMD-OUTBOUND -i swarmd+ -j ACCEPT\n";
         let installed = iptables("-S").await;
         assert!(installed.ends_with(expected), "{installed}");
-        for damage in ["-D FORWARD 2", "-F SWARMD-FORWARD", "-D SWARMD-FORWARD 1"] {
+        for damage in ["-D FORWARD 2", "-D FORWARD 3", "-F SWARMD-FORWARD", "-D SWARMD-FORWARD 1"] {
             iptables(damage).await;
             assert!(!net.repair().await.is_empty(), "{tool} {damage}");
             assert_eq!(iptables("-S").await, installed);
@@ -89,7 +93,7 @@ async fn docker_bridges_stay_isolated_unless_one_is_the_external_interface() {
         shell(ns, &format!("{tool} -N {chain}; {tool} -A {chain} -o docker0 -j DROP")).await;
         net.repair().await;
         let rules = shell(ns, &format!("{tool} -S SWARMD-FORWARD")).await;
-        let expected = format!("-i swarmd+ -j {chain}\n-A SWARMD-FORWARD -i swarmd+ -j ACCEPT\n");
+        let expected = format!("-i swarmd+ -j {chain}\n-A SWARMD-FORWARD -i swarmd+ -o swarmd+");
         assert!(rules.contains(&expected), "{rules}");
         assert_connectivity(&cluster, &container).await;
         shell(ns, &format!("{tool} -A {chain} -o eth+ -j DROP")).await;
@@ -137,6 +141,33 @@ async fn user_chain_applies_on_host_without_firewall() {
         net.repair().await;
         assert!(request_tcp(&cluster.client, (underlay_address(0), 8080)).await.is_err(), "{tool}");
         assert!(shell(ns, &format!("{tool} -S")).await.contains("-A FORWARD -j SWARMD-FORWARD"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root, iptables"]
+async fn outbound_connections_obey_forward_rules_and_a_kill_switch() {
+    for tool in IPTABLES {
+        let cluster = TestCluster::new(1).await;
+        let Host { ns, net, .. } = &cluster.hosts[0];
+        let rules = ["-N user", "-A FORWARD -j user", "-A FORWARD -j REJECT"];
+        shell(ns, &rules.map(|rule| format!("{tool} -w {rule}")).join("\n")).await;
+        let container = create_workload(&cluster).await;
+
+        for (change, is_allowed) in [
+            ("-A user -d 192.0.2.0/24 -j REJECT", false),
+            ("-F user", true),
+            ("-R FORWARD 4 -d 192.0.2.0/24 -j REJECT", false),
+            ("-R FORWARD 3 -j REJECT", true),
+            ("-P OUTPUT DROP", false),
+            ("-A user -o eth+ -j ACCEPT", true),
+        ] {
+            shell(ns, &format!("{tool} -w {change}")).await;
+            net.repair().await;
+            let outbound = request_tcp(&container, (underlay_address(99), 80)).await;
+            assert_eq!(outbound.is_ok(), is_allowed, "{tool} {change}");
+            assert!(is_open(&cluster, 8080).await, "{tool} {change}");
+        }
     }
 }
 
@@ -359,4 +390,23 @@ async fn upgrade_keeps_only_the_ports_that_were_open() {
     let _restarted = NodeNet::open(config.clone()).await.unwrap();
     assert!(is_open(&cluster, 8080).await);
     assert!(!is_open(&cluster, 8081).await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root, iptables"]
+async fn upgrade_keeps_the_connectivity_of_a_stopped_container() {
+    let mut cluster = TestCluster::new(1).await;
+    let host = &mut cluster.hosts[0];
+    enable_ufw(&host.ns, "iptables-nft").await;
+    shell(&host.ns, "iptables-nft -P FORWARD DROP; iptables-nft -P OUTPUT DROP").await;
+    std::fs::remove_file(host.config.host_state_dir.join("kept-ports.json")).unwrap();
+
+    let ports = vec![KeptPort::Container { sandbox_id: "c10".into() }];
+    let earlier_workload = Some(EarlierWorkload { ports });
+    drop(NodeNet::open(NetConfig { earlier_workload, ..host.config.clone() }).await.unwrap());
+    host.net = NodeNet::open(host.config.clone()).await.unwrap();
+
+    let container = create_workload(&cluster).await;
+    assert!(is_open(&cluster, 8080).await);
+    request_tcp(&container, (underlay_address(99), 80)).await.unwrap();
 }

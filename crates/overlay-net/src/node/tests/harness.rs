@@ -73,6 +73,7 @@ impl TestCluster {
                 manage_firewall: true,
                 fast_path: true,
                 is_cluster_member: false,
+                earlier_workload: None,
             };
             let net = NodeNet::open(config.clone()).await.unwrap();
             cluster.hosts.push(Host { ns, net, config });
