@@ -60,8 +60,11 @@ impl<'a> Pipeline<'a> {
 
     /// Builds and pins the images. Does not change the stack.
     pub async fn prepare(&self, mut request: ApplyStackRequest) -> Result<Prepared, DeployError> {
-        // A manager of version 0.1 rejects a request with fields that it does not know.
-        if let Some(spec) = request.spec.as_mut().filter(|spec| spec.inputs.is_some()) {
+        // A manager of version 0.1 rejects a request with fields that it does not know. That is
+        // the right outcome for generated values, which it would not store.
+        if let Some(spec) = &mut request.spec
+            && spec.inputs.as_ref().is_some_and(|inputs| inputs.generated_variables.is_empty())
+        {
             let cluster = call!(self.client, get_cluster, GetClusterRequest {})?.cluster;
             spec.inputs.take_if(|_| !cluster.as_ref().is_some_and(stack_inputs::is_supported));
         }

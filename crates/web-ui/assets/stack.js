@@ -25,6 +25,18 @@
     else if (message) showError(form, message);
   };
 
+  // Shows or hides the value of a variable. The page has no value until the user asks for it.
+  const toggleValue = async (button) => {
+    const isHidden = button.ariaExpanded === "false";
+    const fields = [["stack", button.form.elements.stack.value], ["variable", button.value]];
+    const [text, ok] = isHidden ? await postForm("/stacks/variable-value", fields) : ["", true];
+    if (!ok) return showError(button.form, text);
+    button.nextElementSibling.textContent = text;
+    button.ariaExpanded = String(isHidden);
+    button.textContent = isHidden ? "Hide" : "Show";
+  };
+  document.addEventListener("click", ({ target }) => target.matches(".show-variable") && toggleValue(target));
+
   // Editor.
 
   let hasUnsavedChanges = false;

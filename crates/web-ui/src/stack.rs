@@ -23,6 +23,7 @@ pub mod history;
 pub mod list;
 pub mod migration;
 pub mod plan;
+mod preview_token;
 pub mod removal;
 pub mod running;
 pub mod settings;

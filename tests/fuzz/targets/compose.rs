@@ -23,7 +23,11 @@ pub fn check(text: &str) {
     // The output never contains the data of a secret or config, which may be a variable of an
     // included project.
     if stack.secrets.is_empty() && stack.configs.is_empty() {
-        let reloaded = load(&LoadOptions { files, ..options.clone() });
+        let mut options = LoadOptions { files, ..options.clone() };
+        for name in &stack.inputs.generated_variables {
+            options.fallback.variables.insert(name.clone(), stack.inputs.variables[name].clone());
+        }
+        let reloaded = load(&options);
         let reloaded = reloaded.expect("rendered stack should load");
         assert!(stack.services == reloaded.services, "{}", rendered.text);
     }

@@ -10,6 +10,7 @@ mod log_message;
 mod node_info;
 mod person;
 mod redact;
+mod revealed_variables;
 mod shared_changes;
 mod stack_part_name;
 mod state_version;

@@ -145,7 +145,7 @@ fn suggest_key(pattern: &str, key: &str) -> Option<&'static str> {
 }
 
 /// Returns the Levenshtein distance between `a` and `b`.
-fn edit_distance(a: &str, b: &str) -> usize {
+pub fn edit_distance(a: &str, b: &str) -> usize {
     let b: Vec<char> = b.chars().collect();
     // Wagner-Fischer with one row: `row[j]` is the distance from the part of `a` read so far to
     // `b[..j]`, and `diagonal` is the value that `row[j]` had before the current character.

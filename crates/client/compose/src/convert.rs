@@ -49,7 +49,7 @@ use crate::node::{Entry, Node};
 use crate::stack::{NAMESPACE_LABEL, Stack};
 use crate::view::View;
 
-/// The only top-level extension key that has a meaning.
+/// The only top-level extension key that is converted.
 pub const SNAPSHOTS_KEY: &str = "x-snapshots";
 
 /// Converts `root` to a stack named `stack`, recording errors in `report`. `disabled_services` has

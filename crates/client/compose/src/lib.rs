@@ -1,7 +1,7 @@
 //! Converts YAML files in the Compose specification format to the specs of a stack.
 //!
-//! This is the only crate that handles YAML. Apart from reading files through the caller's
-//! [`FileAccess`], it performs no I/O and does not contact the cluster: the caller sends the result
+//! This is the only crate that handles YAML. Apart from using the caller's [`FileAccess`] and drawing
+//! random values, it performs no I/O and does not contact the cluster: the caller sends the result
 //! to the managers. Every key in the specification is either supported or rejected with its name,
 //! file and line; see the table in `docs/compose.md`.
 //!
@@ -19,6 +19,7 @@ mod convert;
 mod diagnostic;
 mod discovery;
 mod files;
+mod generated;
 mod inputs;
 mod loader;
 mod merge;
@@ -58,14 +59,14 @@ pub use stack::{
 
 use diagnostic::Report;
 use node::{Entry, Node};
-use project::Project;
+use project::{Project, Purpose};
 
 /// Reads and merges the Compose files that `options` select, and converts them to the specs of a
 /// stack.
 pub fn load(options: &LoadOptions) -> Result<Stack, ComposeErrors> {
     let mut report = Report::new(options.already_deployed);
-    let Project { root, context, name, sources, profiles } =
-        Project::read(options, true, &mut report)?;
+    let Project { root, context, name, sources, profiles, generated } =
+        Project::read(options, Purpose::Deploy, &mut report)?;
     if options.access.is_partial() {
         report.require_variables(&options.fallback.unset_variables)?;
     }
@@ -81,7 +82,9 @@ pub fn load(options: &LoadOptions) -> Result<Stack, ComposeErrors> {
 
     let mut references = std::mem::take(&mut report.references);
     references.remove(project::NAME_VARIABLE);
-    let inputs = context.recorder.finish(&context.env, references);
+    references.extend(generated.names().cloned());
+    let mut inputs = context.recorder.finish(&context.env, references);
+    inputs.generated_variables = generated.stored_names();
 
     let warning_causes = report.warning_causes();
     let (stack, warnings) = report.finish(converted)?;
@@ -112,24 +115,28 @@ pub fn to_yaml(value: &serde_json::Value) -> String {
 /// document, for `stack config`.
 ///
 /// If `interpolate` is false, variables and any short syntax containing them are left unchanged.
+/// Generated variables always remain placeholders, because only the cluster has their values.
 /// Secrets, configs and the env files of services are not read. The output can be deployed from any
 /// directory: paths are absolute and remaining dollar signs are escaped.
 pub fn render(options: &LoadOptions, interpolate: bool) -> Result<Rendered, ComposeErrors> {
     let mut report = Report::new(options.already_deployed);
-    let Project { mut root, context, name, profiles, .. } =
-        Project::read(options, interpolate, &mut report)?;
+    let Project { mut root, context, name, profiles, generated, .. } =
+        Project::read(options, Purpose::Render { interpolate }, &mut report)?;
 
     if interpolate {
         convert::check_extensions(&root, name.as_deref().unwrap_or("stack"), &context, &mut report);
     }
 
-    resolve_paths::warn_dotenv_only(&root, &context, &options.variables, &mut report);
+    let mut available = generated.markers();
+    available.extend(options.variables.clone());
+    resolve_paths::warn_dotenv_only(&root, &context, &available, &mut report);
     resolve_paths::resolve(&mut root, &context, interpolate);
     let (mut root, warnings) = report.finish(root)?;
 
     if interpolate {
         // The output is interpolated again when it is deployed.
         variables::escape_dollar_signs(&mut root, "");
+        generated.restore(&mut root);
         root.remove("name");
     }
     if let Ok(name) = name

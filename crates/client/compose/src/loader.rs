@@ -21,7 +21,7 @@ use crate::node::{Node, Value};
 use crate::normalize::{self, Normalizer};
 use crate::stack::Source;
 use crate::view::{View, error_at};
-use crate::{check, discovery, merge, path, resolve_paths, variables, yaml};
+use crate::{check, discovery, generated, merge, path, resolve_paths, variables, yaml};
 
 /// Maximum number of YAML documents and included env files. A file counts each time it is included.
 const MAX_DOCUMENTS: usize = 1000;
@@ -296,7 +296,9 @@ impl Loader<'_> {
             ..ComposeFile::default()
         };
         let name = self.display_path(file).display().to_string();
-        self.state.parse(path, name.into(), source)
+        let parsed = self.state.parse(path, name.into(), source)?;
+        generated::check_referenced(&parsed, &self.settings.context.env)?;
+        Ok(parsed)
     }
 }
 

@@ -6,6 +6,7 @@ use swarm_api::ComposeFile;
 
 use crate::diagnostic::{ComposeErrors, Diagnostic, Report};
 use crate::files::LoadContext;
+use crate::generated::Declarations;
 use crate::inputs::Recorder;
 use crate::interpolate::interpolate;
 use crate::loader::{self, ParsedFile};
@@ -25,6 +26,59 @@ pub struct Project {
     pub name: Result<String, Diagnostic>,
     pub sources: Vec<ComposeFile>,
     pub profiles: profiles::Selection,
+    pub generated: Declarations,
+}
+
+/// The use of a project, which decides what takes the place of its variables.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Purpose {
+    /// Each variable has its value.
+    Deploy,
+    /// The generated variables have [markers](Declarations::markers). The other variables are
+    /// substituted only if `interpolate` is set.
+    Render { interpolate: bool },
+}
+
+/// The top-level files before they are merged.
+struct TopLevel {
+    inputs: discovery::Inputs,
+    context: LoadContext,
+    files: Vec<ParsedFile>,
+    state: loader::State,
+}
+
+impl TopLevel {
+    fn read(options: &LoadOptions, report: &mut Report) -> Result<Self, ComposeErrors> {
+        let inputs = discovery::discover(options, report)?;
+        let context = new_context(options, &inputs)?;
+        let (files, state) = loader::read_top_level(&inputs.files, &context)?;
+        Ok(Self { inputs, context, files, state })
+    }
+
+    /// Like [`Self::read`], with the variables of `x-variables`.
+    fn read_and_generate(
+        options: &LoadOptions,
+        purpose: Purpose,
+        report: &mut Report,
+    ) -> Result<(Self, Declarations), ComposeErrors> {
+        let top_level = Self::read(options, report)?;
+        let generated = Declarations::parse(&top_level.files, &top_level.inputs.env)?;
+        if generated.names().next().is_none() {
+            return Ok((top_level, generated));
+        }
+
+        let mut options = options.clone();
+        match purpose {
+            Purpose::Deploy => {
+                options.fallback.variables.extend(generated.values(&top_level.context.env));
+            }
+            Purpose::Render { .. } => options.variables.extend(generated.markers()),
+        }
+
+        // The lines of `.env` can refer to the new values, so the load starts again.
+        *report = Report::new(options.already_deployed);
+        Ok((Self::read(&options, report)?, generated))
+    }
 }
 
 impl Project {
@@ -32,13 +86,13 @@ impl Project {
     /// `report`.
     pub fn read(
         options: &LoadOptions,
-        interpolate: bool,
+        purpose: Purpose,
         report: &mut Report,
     ) -> Result<Self, ComposeErrors> {
+        let interpolate = purpose != Purpose::Render { interpolate: false };
         let explicit_name = explicit_name(options)?;
-        let inputs = discovery::discover(options, report)?;
-        let mut context = new_context(options, &inputs)?;
-        let (files, mut state) = loader::read_top_level(&inputs.files, &context)?;
+        let (top_level, generated) = TopLevel::read_and_generate(options, purpose, report)?;
+        let TopLevel { inputs, mut context, files, mut state } = top_level;
 
         // The name is needed before merging, because the files can refer to it as a variable.
         let name = match explicit_name {
@@ -67,7 +121,7 @@ impl Project {
         report.parse_field(&View::new(&root, ""), "name", View::str);
         check::check(&root, report);
         resolve_paths::resolve_bind_devices(&mut root, &context, interpolate, report);
-        Ok(Self { root, context, name, sources: state.sources, profiles })
+        Ok(Self { root, context, name, sources: state.sources, profiles, generated })
     }
 }
 
@@ -77,9 +131,7 @@ pub fn stack_name(options: &LoadOptions) -> Result<String, ComposeErrors> {
         return Ok(name);
     }
 
-    let inputs = discovery::discover(options, &mut Report::default())?;
-    let context = new_context(options, &inputs)?;
-    let (files, _) = loader::read_top_level(&inputs.files, &context)?;
+    let TopLevel { context, files, .. } = TopLevel::read(options, &mut Report::default())?;
     Ok(declared_name(&files, &context)?.map_or_else(|| directory_name(&context), Ok)?)
 }
 

@@ -74,6 +74,7 @@ const TOP_LEVEL_KEYS: &[Key] = &[
         "x-snapshots",
         "the number of snapshots to keep from before changes of images",
     ),
+    supported_with_note("x-variables", "[generated passwords](how-to/generated-values.md)"),
     supported("services"),
     supported("services.*"),
     supported("networks"),

@@ -3,6 +3,7 @@
 mod conversion;
 mod coverage;
 mod errors;
+mod generated;
 mod inputs;
 mod isolation;
 mod json_schema;

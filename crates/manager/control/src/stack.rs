@@ -15,6 +15,7 @@ pub mod drift;
 mod file;
 pub mod follow;
 mod gc;
+mod generated;
 pub(crate) mod history;
 pub(crate) mod inputs;
 mod manifest;

@@ -4,7 +4,7 @@ use axum::extract::{Extension, Form, Path, State};
 use axum::http::StatusCode;
 use axum::response::Html;
 use swarm_client::call;
-use swarm_rpc::UpdateStackVariablesRequest;
+use swarm_rpc::{RevealStackVariablesRequest, UpdateStackVariablesRequest};
 
 use super::change::{ChangeError, Changer};
 use super::error::HttpError;
@@ -12,6 +12,7 @@ use super::{Server, fragment_response};
 use crate::session::User;
 use crate::stack::deployer::DraftError;
 use crate::stack::draft::Draft;
+use crate::stack::form::Fields;
 use crate::stack::{settings, with_warnings};
 
 /// `POST /stacks/preview`
@@ -60,6 +61,21 @@ pub(super) async fn save_variables(
     let request = UpdateStackVariablesRequest { stack, changes: Some(draft.variables) };
     call!(client, update_stack_variables, request)?;
     Ok(message)
+}
+
+/// `POST /stacks/variable-value`. The managers authorize and audit the request.
+pub(super) async fn variable_value(
+    Extension(user): Extension<User>,
+    Form(fields): Form<Vec<(String, String)>>,
+) -> Result<String, HttpError> {
+    let client = user.connection.client();
+    let stack = Fields(&fields).first("stack");
+    let name = Fields(&fields).first("variable");
+
+    let request = RevealStackVariablesRequest { stack: stack.to_owned(), ..Default::default() };
+    let revealed = call!(client, reveal_stack_variables, request)?;
+    let value = revealed.value(name).map(str::to_owned);
+    value.ok_or_else(|| HttpError::invalid(format!("stack {stack} has no variable {name:?}")))
 }
 
 /// `GET /panel/service-settings/{name}`

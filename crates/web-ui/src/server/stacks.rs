@@ -38,6 +38,7 @@ pub fn routes() -> Router<Server> {
         .route("/stacks/deploy", get(deploy_page).post(deploy::apply))
         .route("/stacks/variables", post(deploy::save_variables))
         .layer(DefaultBodyLimit::max(MAX_DRAFT_BYTES))
+        .route("/stacks/variable-value", post(deploy::variable_value))
         .route("/stacks/follow", get(follow_page).post(follow_repository))
         .route("/stack/{name}/logs", get(logs_page))
         .route("/stack/{name}/volumes", get(volumes_page))

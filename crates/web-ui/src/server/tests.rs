@@ -64,6 +64,7 @@ async fn requires_session_and_same_origin() {
         ("POST", "/missing", base.clone(), "403"),
         ("POST", "/stacks/deploy", with_origin("127.0.0.1:1").replace(key, "1"), "403"),
         ("POST", "/stacks/variables", with_origin("evil.example"), "403"),
+        ("POST", "/stacks/variable-value", with_origin("evil.example"), "403"),
         ("POST", "/stacks/preview", with_origin("evil.example"), "403"),
         ("GET", "/terminal/x", upgrade, "403"),
     ] {

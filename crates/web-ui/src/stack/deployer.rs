@@ -2,7 +2,8 @@
 //!
 //! The server keeps no state between the two steps. A preview returns a token with the state of the
 //! stack and a hash of the request. The deployment converts the draft again, and is rejected if
-//! either has changed.
+//! either has changed. The token also has the values that the preview has generated, so that both
+//! conversions agree.
 
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
@@ -19,6 +20,7 @@ use swarm_stack_source::{ConvertRequest, ConvertedStack, Converter, SettingsRequ
 use tonic::Code;
 
 use super::draft::{Draft, DraftFiles, editable_files, stored_files};
+use super::preview_token::PreviewToken;
 use super::source::missing_reason;
 use super::{get, latest_revision, plan, running, source_diff};
 
@@ -44,6 +46,14 @@ pub enum DraftError {
     OutdatedForm,
 }
 
+/// A draft as a request.
+struct Converted {
+    request: ApplyStackRequest,
+    warnings: Vec<String>,
+    /// The values of the generated variables that the stack does not store yet.
+    generated: StackVariables,
+}
+
 /// Deploys the changes of the Compose editor and of the forms.
 pub struct Deployer {
     /// Converts the files, which are untrusted, in a subprocess.
@@ -61,7 +71,8 @@ impl Deployer {
     /// Renders the effect of `draft`, with the token for [`Self::apply`] unless there is nothing to
     /// deploy.
     pub(crate) async fn preview(&self, client: &Client, draft: &Draft) -> Result<Html, DraftError> {
-        let (request, warnings) = self.prepare(client, draft).await?;
+        let Converted { request, warnings, generated } =
+            self.prepare(client, draft, StackVariables::default()).await?;
         let hash = request_hash(&request);
         let sources = request.spec.as_ref().map(|spec| spec.sources.clone()).unwrap_or_default();
         let response = plan::simulate(client, StackChange::Deploy(request)).await?;
@@ -82,6 +93,7 @@ impl Deployer {
         let result = response.stack.clone().unwrap_or_default();
         let latest = current.as_ref().map_or(0, latest_revision);
         let has_same_objects = result.changes.is_empty() && result.revision == latest;
+        let token = PreviewToken { hash, state: result.base_state, generated };
         Ok(html! {
             @if has_same_objects && draft.variables.is_empty() {
                 p.notice {
@@ -89,7 +101,7 @@ impl Deployer {
                      are not saved as a revision."
                 }
             } @else {
-                input type="hidden" name="preview" value={ (hash) "." (result.base_state) };
+                input type="hidden" name="preview" value=(token.encode());
             }
             @if let Some(stack) = &current { (overwrite_warning(draft, stack)) }
             @for warning in &warnings { p.notice.warning { (warning) } }
@@ -104,24 +116,25 @@ impl Deployer {
         client: &Client,
         draft: &Draft,
     ) -> Result<StackResult, DraftError> {
-        let token = draft.preview.split_once('.').filter(|(_, state)| !state.is_empty());
-        let (hash, state) = token.ok_or(DraftError::NotPreviewed)?;
+        let token = PreviewToken::decode(&draft.preview).ok_or(DraftError::NotPreviewed)?;
+        let PreviewToken { hash, state, generated } = token;
 
-        let (request, _) = self.prepare(client, draft).await?;
+        let request = self.prepare(client, draft, generated).await?.request;
         if request_hash(&request) != hash {
             return Err(DraftError::ChangedSincePreview);
         }
 
-        let request = ApplyStackRequest { expected_state: state.to_owned(), ..request };
+        let request = ApplyStackRequest { expected_state: state, ..request };
         Ok(StackChange::Deploy(request).commit(client).await?)
     }
 
-    /// Converts the draft and pins its images. Returns the request and the warnings.
+    /// Converts the draft and pins its images. `previewed` has the values that a preview has generated.
     async fn prepare(
         &self,
         client: &Client,
         draft: &Draft,
-    ) -> Result<(ApplyStackRequest, Vec<String>), DraftError> {
+        previewed: StackVariables,
+    ) -> Result<Converted, DraftError> {
         let services = list_services(client, draft.stack()).await?;
         let (mut files, base) = self.files(client, draft, &services).await?;
         let request = RevealStackVariablesRequest { stack: draft.stack().to_owned() };
@@ -130,10 +143,18 @@ impl Deployer {
 
         let recorded = revealed.inputs.clone().unwrap_or_default();
         let recorded = recorded.without_variables(&stored.unset);
-        files.options.fallback = recorded.without_variables(&draft.variables.remove).into();
+        let mut fallback = recorded.without_variables(&draft.variables.remove);
+        fallback.variables.extend(previewed.values);
+        files.options.fallback = fallback.into();
         files.options.variables.clone_from(&stored.values);
         draft.variables.apply_to(&mut files.options.variables);
         let mut stack = self.converter.convert(&files).await?;
+
+        let inputs = stack.spec.inputs.clone().unwrap_or_default();
+        let mut generated = StackVariables { values: inputs.variables, unset: Vec::new() };
+        generated.values.retain(|name, _| {
+            inputs.generated_variables.contains(name) && !files.options.variables.contains_key(name)
+        });
 
         if let Some(base) = base {
             match self.converter.convert(&as_deployed(base, revealed.inputs, stored)).await {
@@ -165,7 +186,7 @@ impl Deployer {
             Pipeline { frontend: &*self.frontend, resolve_image, ..Pipeline::new(client) };
         let prepared = pipeline.prepare(request).await?;
         let warnings = [stack.warnings, prepared.all_warnings()].concat();
-        Ok((prepared.request, warnings))
+        Ok(Converted { request: prepared.request, warnings, generated })
     }
 
     /// Returns the Compose files that `draft` deploys. For a form, also returns the files with the

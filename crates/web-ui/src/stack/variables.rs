@@ -1,4 +1,4 @@
-//! The page for the variables of a stack. It shows their names, but never their values.
+//! The page for the variables of a stack. It shows their names, and a value only on request.
 
 use maud::{Html, html};
 use swarm_rpc::GetStackResponse;
@@ -50,7 +50,12 @@ fn fields(name: &str, stack: &GetStackResponse) -> Html {
         div.fields.panel {
             @for variable in names(stack) {
                 div.variable {
-                    code { (variable) }
+                    div.variable-name {
+                        code { (variable) }
+                        button.link.show-variable type="button" value=(variable)
+                            aria-expanded="false" { "Show" }
+                        output {}
+                    }
                     input type="hidden" name="variable" value=(variable);
                     input name="value" aria-label={ "New value of " (variable) }
                         placeholder="Unchanged" autocomplete="off" spellcheck="false";

@@ -19,7 +19,8 @@ const DEFAULT_ONLY_KEYS: [&str; 5] = [
 ];
 
 /// Keys that the loader resolves before the conversion.
-const LOADER_KEYS: [&str; 4] = ["name", "include", "services.*.extends", "services.*.profiles"];
+const LOADER_KEYS: [&str; 5] =
+    ["name", "include", "x-variables", "services.*.extends", "services.*.profiles"];
 
 /// Location of an entry, as a sequence of map and list indices.
 type IndexPath = Vec<usize>;

@@ -12,7 +12,7 @@ fn merge_service(base: &str, overriding: &str) -> Node {
     });
     let mut report = Report::default();
     let options = host_options(&sources, &BTreeMap::new(), "shop");
-    let root = Project::read(&options, true, &mut report).unwrap().root;
+    let root = Project::read(&options, Purpose::Deploy, &mut report).unwrap().root;
     assert!(report.errors.is_empty(), "{:?}", report.errors);
     root.get("services").unwrap().get("web").unwrap().clone()
 }

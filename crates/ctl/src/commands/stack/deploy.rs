@@ -102,7 +102,7 @@ impl DeployFlags {
 
         let (loaded, stored) = if self.isolated {
             let options = self.project.isolated_load_options(self.stack.clone()).await?;
-            (swarm_compose::load(&options)?, StoredVariables::default())
+            (StoredVariables::load_isolated(client, options).await?, StoredVariables::default())
         } else {
             let options = self.project.load_options(self.stack.clone()).await?;
             StoredVariables::load_stack(client, options).await?

@@ -12,10 +12,12 @@ use tonic::Code;
 use crate::client::Client;
 use crate::output;
 
-/// The values that were stored on purpose.
+/// The values that were stored on purpose, or generated.
 #[derive(Default)]
 pub struct StoredVariables {
     values: BTreeMap<String, String>,
+    /// Names of the values that the latest revision has generated.
+    generated: Vec<String>,
     is_followed: bool,
 }
 
@@ -36,6 +38,20 @@ impl StoredVariables {
         Ok((stack, stored.map_err(|error| client.convert_error(error))?))
     }
 
+    /// Loads untrusted Compose files, which get only the stored values that were generated.
+    pub async fn load_isolated(client: &Client, mut options: LoadOptions) -> Result<Stack> {
+        let stack = swarm_compose::load(&options)?;
+        if stack.inputs.generated_variables.is_empty() {
+            return Ok(stack);
+        }
+
+        let stored = Self::fetch(client, stack.name).await;
+        let Self { mut values, generated, .. } = stored.map_err(|e| client.convert_error(e))?;
+        values.retain(|name, _| generated.contains(name));
+        options.fallback.variables = values;
+        Ok(swarm_compose::load(&options)?)
+    }
+
     async fn fetch(client: &swarm_client::Client, stack: String) -> Result<Self, CallError> {
         let request = GetStackRequest { stack: stack.clone(), revision: 0 };
         let current = match call!(client, get_stack, request) {
@@ -52,7 +68,8 @@ impl StoredVariables {
         let revealed =
             call!(client, reveal_stack_variables, RevealStackVariablesRequest { stack })?;
         let values = revealed.variables.unwrap_or_default().values;
-        Ok(Self { values, is_followed: current.follow.is_some() })
+        let generated = revealed.inputs.unwrap_or_default().generated_variables;
+        Ok(Self { values, generated, is_followed: current.follow.is_some() })
     }
 
     /// Makes `request` store the other values that it has for stored variables, because the next
@@ -64,8 +81,9 @@ impl StoredVariables {
 
         let mut set = inputs.variables.clone();
         set.retain(|name, value| self.values.get(name).is_some_and(|stored| stored != value));
-        // The manager rejects an empty value, unless the request stores it.
-        set.retain(|_, value| !value.is_empty());
+        // The manager rejects an empty value, and another value for a generated variable, unless the
+        // request stores that value.
+        set.retain(|name, value| !value.is_empty() && !inputs.generated_variables.contains(name));
         if set.is_empty() || self.is_followed {
             return;
         }

@@ -1,9 +1,9 @@
 //! `swarmctl stack variables`.
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail};
 use clap::Args;
 use swarm_api::VariableChanges;
-use swarm_rpc::{GetStackRequest, UpdateStackVariablesRequest};
+use swarm_rpc::{GetStackRequest, RevealStackVariablesRequest, UpdateStackVariablesRequest};
 
 use super::validate_name;
 use crate::client::{Client, call};
@@ -17,6 +17,9 @@ pub struct VariablesFlags {
     /// Remove a stored variable, or unset one that the latest revision has (repeatable)
     #[arg(long, value_name = "NAME")]
     env_rm: Vec<String>,
+    /// Print the value of a variable, such as a generated password
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["env", "env_rm"])]
+    show: Option<String>,
     /// Stack name
     #[arg(value_name = "STACK")]
     stack: String,
@@ -26,6 +29,9 @@ impl VariablesFlags {
     /// Applies the changes, if any, and prints the names of the stack's variables.
     pub async fn run(self, client: &Client) -> Result<()> {
         validate_name(&self.stack)?;
+        if let Some(name) = &self.show {
+            return show(client, &self.stack, name).await;
+        }
 
         let changes = changes(&self.env, self.env_rm)?;
         if changes.is_some() {
@@ -40,6 +46,17 @@ impl VariablesFlags {
         }
         Ok(())
     }
+}
+
+/// Prints the value of the variable `name`.
+async fn show(client: &Client, stack: &str, name: &str) -> Result<()> {
+    let request = RevealStackVariablesRequest { stack: stack.to_owned(), ..Default::default() };
+    let revealed = call!(client, reveal_stack_variables, request)?;
+
+    let value = revealed.value(name).with_context(|| {
+        format!("stack {stack} has no variable {name:?}: see 'swarmctl stack variables {stack}'")
+    })?;
+    Ok(output::write_bytes(format!("{value}\n").as_bytes())?)
 }
 
 /// Parses the values of `--env`. Returns `None` if nothing is set or removed.

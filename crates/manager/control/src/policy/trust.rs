@@ -49,8 +49,9 @@ pub(super) fn raise(
     let untrusted = variables::untrusted_names(&view, stack);
     if !untrusted.is_empty() {
         return Err(ApiError::Conflict(format!(
-            "operators may have set the variables of stack {stack}: run 'swarmctl stack variables \
-             --env-rm {} {stack}', and set the variables again after the confirmation",
+            "operators may have set the variables of stack {stack}: note the values that you need \
+             with 'swarmctl stack variables --show', run 'swarmctl stack variables --env-rm {} \
+             {stack}', and set the variables again after the confirmation",
             untrusted.join(" --env-rm ")
         )));
     }

@@ -19,7 +19,9 @@ use super::revision::{self, Origin};
 use super::rotate::{self, Phase, VersionNames};
 use super::sync_status::Transition;
 use super::writer::{MANIFEST_ID_INDEX, StackWriter};
-use super::{diff, follow, inputs, manifest, network, query, snapshot, state, variables};
+use super::{
+    diff, follow, generated, inputs, manifest, network, query, snapshot, state, variables,
+};
 use crate::context::ControlContext;
 use crate::operator::ownership::stack_name;
 use crate::service;
@@ -56,10 +58,12 @@ async fn apply_in_phase(
     let follow_effect = sync.map(FollowEffect::Sync);
     let changes = request.variables.unwrap_or_default();
     let state = &request.expected_state;
-    let result = commit(context, &stack.name, state, follow_effect, &changes, |writer| {
+    let result = commit(context, &stack.name, state, follow_effect, |writer| {
         if let Some(attempt) = sync {
             follow::check_attempt(context, writer.tx.view(), writer.stack, attempt)?;
         }
+        let view = writer.tx.view();
+        writer.variables = generated::admit(view, writer.stack, stack.inputs.as_ref(), &changes)?;
         let admitted = stack.inputs.as_ref().map(|new| inputs::admit(writer, new, &changes));
         let inputs = admitted.transpose()?;
 
@@ -113,13 +117,11 @@ pub async fn roll_back(
     let reason = format!("rolled back by {}", context.user);
     let follow_effect = Some(FollowEffect::Suspend(&reason));
 
-    let changes = VariableChanges::default();
     let result = commit(
         &context.for_rollback(),
         &request.stack,
         &request.expected_state,
         follow_effect,
-        &changes,
         |writer| match request.snapshot.as_str() {
             "" => restore_revision(writer, &request),
             _ => restore_snapshot(writer, &request),
@@ -145,7 +147,6 @@ async fn commit(
     stack: &str,
     expected_state: &str,
     follow_effect: Option<FollowEffect<'_>>,
-    variable_changes: &VariableChanges,
     write: impl Fn(&mut StackWriter<'_>) -> Result<Origin, ApiError> + Sync,
 ) -> Result<StackResult, ApiError> {
     let committed = context.write_idempotent(|tx| {
@@ -156,11 +157,11 @@ async fn commit(
         let origin = write(&mut writer)?;
         let has_inputs = origin.inputs.is_some();
         let revision = revision::record(&mut writer, &before, origin)?;
-        let StackWriter { services, mut warnings, update_snapshots, .. } = writer;
+        let StackWriter { services, mut warnings, update_snapshots, variables, .. } = writer;
         if let Some(count) = update_snapshots {
             snapshot::before_update::set_count(tx, stack, count)?;
         }
-        variables::store_after(context, tx, &before, stack, variable_changes)?;
+        variables::store_after(context, tx, &before, stack, &variables)?;
         if has_inputs {
             variables::clear_unset(tx, stack)?;
         }

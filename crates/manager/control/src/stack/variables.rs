@@ -1,6 +1,6 @@
-//! The stored variables of a stack: the values that users have set on purpose. They are part of the
-//! `Stack` object, which stays while the stack has data. Only [`reveal`] returns their values, and
-//! those that the latest revision has recorded.
+//! The stored variables of a stack: the values that users have set on purpose, and the generated
+//! ones. They are part of the `Stack` object, which stays while the stack has data. Only [`reveal`]
+//! returns their values, and those that the latest revision has recorded.
 
 use prost::Message;
 use swarm_access::error::ApiError;
@@ -9,7 +9,7 @@ use swarm_rpc::prelude::*;
 
 use super::sync_status::Transition;
 use super::writer::StackWriter;
-use super::{follow, inputs, query, revision};
+use super::{follow, generated, inputs, query, revision};
 use crate::context::ControlContext;
 use crate::{operator, policy};
 
@@ -104,6 +104,8 @@ pub fn restore(
     set.retain(|name, value| stored.get(name).is_some_and(|current| current != value));
     let mut remove = recorded.unset_variables.clone();
     remove.retain(|name| stored.contains_key(name));
+    // The volumes are not rolled back, and nobody else knows a generated value.
+    remove.retain(|name| !generated::is_generated(&view, writer.stack, name));
 
     let changes = VariableChanges { set, remove };
     if !changes.is_empty() {
@@ -170,8 +172,10 @@ pub fn store_after(
     validate(variables)?;
 
     // Variables can change what a repository builds, so an operator would otherwise obtain a
-    // signature for any content.
-    if operator::restricted_client(context.client.as_ref()).is_some()
+    // signature for any content. A sync stores only generated values.
+    let client = context.client.as_ref();
+    if operator::restricted_client(client).is_some()
+        && !follow::is_controller(client, name)
         && let Some(follow) = &mut stack.follow
     {
         follow.sign_builds = false;

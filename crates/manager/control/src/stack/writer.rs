@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use swarm_api::{ReplacedData, Stack};
+use swarm_api::{ReplacedData, Stack, VariableChanges};
 use swarm_raft_store::Transaction;
 use swarm_rpc::AppliedService;
 
@@ -29,6 +29,8 @@ pub struct StackWriter<'a> {
     pub manifest_id: String,
     /// New value of `Stack::update_snapshots`. A rollback keeps the current one.
     pub update_snapshots: Option<u32>,
+    /// The changes to the stored variables, which are applied after the revision is recorded.
+    pub variables: VariableChanges,
     pub services: Vec<AppliedService>,
     pub warnings: Vec<String>,
     last_id_index: usize,
@@ -48,6 +50,7 @@ impl<'a> StackWriter<'a> {
             replaced,
             manifest_id: context.nth_new_id(MANIFEST_ID_INDEX),
             update_snapshots: None,
+            variables: VariableChanges::default(),
             services: Vec::new(),
             warnings: Vec::new(),
             last_id_index: MANIFEST_ID_INDEX,

@@ -3,6 +3,7 @@
 mod authorization;
 mod data_updates;
 mod edits;
+mod generated;
 mod inputs;
 mod outcomes;
 mod removal;
