@@ -1,6 +1,7 @@
 //! Access to the files that a load may read. All I/O goes through [`FileAccess`]. Errors never
 //! include file contents.
 
+mod command;
 #[cfg(target_os = "linux")]
 mod directory;
 mod host;
@@ -10,6 +11,7 @@ use std::fmt::Debug;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
+pub use command::HostCommands;
 #[cfg(target_os = "linux")]
 pub use directory::ConfinedDirectory;
 pub use host::HostFiles;
@@ -41,6 +43,16 @@ pub trait FileAccess: Debug + Send + Sync {
     /// unless it was also unset in [`LoadOptions::fallback`](crate::LoadOptions::fallback).
     fn is_partial(&self) -> bool {
         false
+    }
+
+    /// Runs a shell command in `dir`, and returns its output. Fails if the command fails, or if the
+    /// output is larger than `max_bytes`. Only [`HostCommands`] runs anything.
+    fn run(&self, _line: &str, _dir: &Path, _max_bytes: usize) -> io::Result<Vec<u8>> {
+        Err(io::Error::new(
+            io::ErrorKind::PermissionDenied,
+            "only 'swarmctl stack deploy --allow-commands' runs commands: review the command and \
+             deploy that way, or create the secret yourself and declare it as external",
+        ))
     }
 }
 

@@ -39,6 +39,7 @@ use swarm_api::snapshots::MAX_SNAPSHOTS;
 use swarm_api::{Annotations, name};
 
 pub use container::effective_capabilities;
+pub use file::COMMAND_KEY;
 pub use route::route_secret_keys;
 
 use self::port::PublishedPort;

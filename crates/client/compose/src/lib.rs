@@ -45,7 +45,7 @@ pub mod volume;
 
 #[cfg(target_os = "linux")]
 pub use access::ConfinedDirectory;
-pub use access::{FileAccess, HostFiles, MemoryFiles, PartialFiles};
+pub use access::{FileAccess, HostCommands, HostFiles, MemoryFiles, PartialFiles};
 pub use convert::{effective_capabilities, scoped_name};
 pub use diagnostic::{ComposeErrors, Diagnostic, Position};
 pub use interpolate::{InterpolateError, Interpolated, interpolate};

@@ -179,6 +179,10 @@ const TOP_LEVEL_KEYS: &[Key] = &[
     supported("secrets.*.external"),
     supported("secrets.*.labels"),
     supported_with_note(
+        "secrets.*.x-command",
+        "a shell command that prints the data; requires `stack deploy --allow-commands`",
+    ),
+    supported_with_note(
         "secrets.*.x-sops",
         "whether the managers decrypt the data; detected for files ([secrets](how-to/secrets.md))",
     ),

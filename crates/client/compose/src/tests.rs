@@ -1,5 +1,6 @@
 //! End-to-end tests of loading Compose files into specs.
 
+mod commands;
 mod conversion;
 mod coverage;
 mod errors;

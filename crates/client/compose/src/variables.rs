@@ -1,8 +1,9 @@
-//! Interpolates variables in the values of a file. Map keys are never interpolated, and top-level
-//! `x-` sections are skipped entirely.
+//! Interpolates variables in the values of a file. Map keys are never interpolated, and neither are
+//! top-level `x-` sections and the commands of secrets.
 
 use std::collections::BTreeMap;
 
+use crate::convert::{COMMAND_KEY, SNAPSHOTS_KEY};
 use crate::diagnostic::{Diagnostic, Position, Report};
 use crate::interpolate::{InterpolateError, Interpolated, interpolate};
 use crate::node::{Node, Value};
@@ -59,7 +60,7 @@ impl TreeInterpolator<'_> {
             Value::Null => {}
             Value::Map(entries) => {
                 for entry in entries {
-                    if !is_top_level_extension(path, &entry.key) {
+                    if !is_literal(path, &entry.key) {
                         all_succeeded &= self.visit(&mut entry.node, &join_path(path, &entry.key));
                     }
                 }
@@ -153,7 +154,7 @@ pub fn escape_dollar_signs(node: &mut Node, path: &str) {
         Value::Null => {}
         Value::Map(entries) => {
             for entry in entries {
-                if !is_top_level_extension(path, &entry.key) {
+                if !is_literal(path, &entry.key) {
                     escape_dollar_signs(&mut entry.node, &join_path(path, &entry.key));
                 }
             }
@@ -167,7 +168,11 @@ pub fn escape_dollar_signs(node: &mut Node, path: &str) {
     }
 }
 
-/// Returns whether `key` is a top-level `x-` extension key that is never converted.
-fn is_top_level_extension(path: &str, key: &str) -> bool {
-    path.is_empty() && key.starts_with("x-") && key != crate::convert::SNAPSHOTS_KEY
+/// Returns whether `key` is a top-level `x-` extension key that is never converted, or the command of
+/// a secret. An operator who stores a variable must not change what runs on an admin's machine.
+fn is_literal(path: &str, key: &str) -> bool {
+    match path {
+        "" => key.starts_with("x-") && key != SNAPSHOTS_KEY,
+        _ => key == COMMAND_KEY && path.starts_with("secrets.") && !path.ends_with(".labels"),
+    }
 }

@@ -12,6 +12,9 @@ use crate::node::Entry;
 use crate::stack::{StackConfig, StackSecret};
 use crate::view::View;
 
+/// The key of a secret whose data is the output of a command.
+pub const COMMAND_KEY: &str = "x-command";
+
 /// Properties that differ between secrets and configs.
 struct FileKind {
     /// Name of the top-level section.
@@ -24,7 +27,7 @@ struct FileKind {
 
 const SECRET: FileKind = FileKind {
     section: "secrets",
-    source_keys: &["file", "environment"],
+    source_keys: &["file", "environment", COMMAND_KEY],
     size_limit: limits::SECRET_SIZE_LIMIT,
 };
 const CONFIG: FileKind = FileKind {
@@ -119,7 +122,10 @@ impl<'a> Converter<'a> {
 
         let Some(value) = view.get_even_if_empty(source) else { return Vec::new() };
         if self.is_omitted(source, &value) {
-            let name = value.str().unwrap_or_default();
+            let name = match *source {
+                COMMAND_KEY => "the output of the command",
+                _ => value.str().unwrap_or_default(),
+            };
             let message = format!("{name} was not provided, so the current data is kept");
             self.report.warn(&value.node.position, &value.path, message);
             return Vec::new();
@@ -129,13 +135,14 @@ impl<'a> Converter<'a> {
         self.report.ok_or_record(data).unwrap_or_default()
     }
 
-    /// Returns whether the file or variable that `view` names is missing from a partial project.
+    /// Returns whether the data that `view` names is missing from a partial project.
     fn is_omitted(&self, source: &str, view: &View<'a>) -> bool {
         let Ok(name) = view.str() else { return false };
         self.context.access.is_partial()
             && match source {
                 "file" => !self.context.access.exists(&self.context.resolve_path(name)),
                 "environment" => self.context.variable(name, &view.node.position).is_none(),
+                COMMAND_KEY => true,
                 _ => false,
             }
     }
@@ -158,6 +165,11 @@ impl<'a> Converter<'a> {
                 Some(value) => value.clone().into_bytes(),
                 None => return Err(view.error(format!("variable {text} is not set"))),
             },
+            COMMAND_KEY => {
+                let dir = &self.context.base_dir;
+                let output = self.context.access.run(text, dir, kind.size_limit);
+                without_line_end(&output.map_err(|error| view.error(error))?).to_vec()
+            }
             // `content` holds the data itself.
             _ => text.as_bytes().to_vec(),
         };
@@ -268,6 +280,17 @@ impl<'a> Converter<'a> {
         };
         file_mode::report_if_decimal(item, self.report);
         Ok((name, file))
+    }
+}
+
+/// Removes the line end that a command prints after a password. A key of several lines needs its last
+/// line end, and binary data can end with any byte.
+fn without_line_end(output: &[u8]) -> &[u8] {
+    let Ok(text) = str::from_utf8(output) else { return output };
+    let mut lines = text.lines();
+    match (lines.next(), lines.next()) {
+        (Some(only), None) => only.as_bytes(),
+        _ => output,
     }
 }
 

@@ -113,6 +113,8 @@ fn supported_keys_take_effect_and_reject_invalid_values() {
         });
         assert!(load_node(&context, &with_invalid_value).is_err(), "{pattern} should reject [[x]]");
     }
+    // The sample's access runs no command.
+    keys_with_effect.insert("secrets.*.x-command");
     let is_converted = |key: &Key| !LOADER_KEYS.iter().any(|prefix| key.path.starts_with(prefix));
     let supported = keys().filter(|key| key.status == Status::Supported && is_converted(key));
     let without_effect: Vec<&str> = supported

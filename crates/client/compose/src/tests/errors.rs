@@ -418,7 +418,7 @@ fn rejects_conflicting_object_options() {
         message.unwrap_err().to_string(),
         "<stdin>:3:3: volumes.vol: conflicting parameters \"external\" and \"driver\" specified: \
          remove one of them\n\
-         <stdin>:4:11: secrets.s: expected exactly one of file, environment, external"
+         <stdin>:4:11: secrets.s: expected exactly one of file, environment, x-command, external"
     );
 }
 

@@ -1,6 +1,7 @@
 //! `swarmctl stack deploy`: converts Compose files to a stack spec, which the managers apply in one
 //! transaction.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
@@ -12,6 +13,7 @@ use swarm_client::deploy::{
 };
 use swarm_client::file_warnings;
 use swarm_client::stack::StackChange;
+use swarm_compose::HostCommands;
 use swarm_rpc::ApplyStackRequest;
 use swarm_stack_source::ConvertedStack;
 use tokio::time::timeout;
@@ -68,6 +70,9 @@ pub struct DeployFlags {
     /// Treat the Compose files as untrusted: deny access to other local files and the environment
     #[arg(long, requires = "compose_file", conflicts_with_all = ["env_file", "project_directory"])]
     isolated: bool,
+    /// Run the commands that provide the data of secrets (x-command) on this machine
+    #[arg(long, conflicts_with = "isolated")]
+    allow_commands: bool,
     #[command(flatten)]
     change: ChangeFlags,
     #[command(flatten)]
@@ -104,7 +109,10 @@ impl DeployFlags {
             let options = self.project.isolated_load_options(self.stack.clone()).await?;
             (StoredVariables::load_isolated(client, options).await?, StoredVariables::default())
         } else {
-            let options = self.project.load_options(self.stack.clone()).await?;
+            let mut options = self.project.load_options(self.stack.clone()).await?;
+            if self.allow_commands {
+                options.access = Arc::new(HostCommands);
+            }
             StoredVariables::load_stack(client, options).await?
         };
 
