@@ -3,5 +3,6 @@
 mod availability;
 mod canary;
 pub mod certificates;
+mod https_tasks;
 mod routes;
 mod traefik;

@@ -13,6 +13,7 @@ pub const GATES: &[Gate] = &[
     crate::notification::GATE,
     crate::reboot::GATE,
     crate::replica_data::GATE,
+    crate::route::https_backend::GATE,
     crate::schedule::GATE,
     crate::sign_in::GATE,
     crate::site::GATE,

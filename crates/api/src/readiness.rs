@@ -31,6 +31,9 @@ const MAX_PATH_LEN: usize = 1024;
 pub(crate) const MAX_CHECKED_PORTS: usize = 64;
 /// Maximum number of requests in a check.
 pub(crate) const MAX_REQUESTS: usize = 8;
+/// The status that a node reports if a port that speaks TLS has rejected a plain request. It is nginx's
+/// code for that case: <https://nginx.org/en/docs/http/ngx_http_ssl_module.html#errors>.
+pub const TLS_REQUIRED: u32 = 497;
 
 /// An invalid value of [`LABEL`] or [`PATH_LABEL`].
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -120,7 +123,9 @@ impl ReadinessCheck {
         let mut pairs = self.requests.iter().zip(&other.requests);
         self.ports == other.ports
             && self.requests.len() == other.requests.len()
-            && pairs.all(|(a, b)| a.has_same_target(b) && a.https == b.https && a.named == b.named)
+            && pairs.all(|(a, b)| {
+                a.has_same_target(b) && a.https == b.https && a.tls == b.tls && a.named == b.named
+            })
     }
 
     /// Returns a required port on which a task with `sockets` is known not to listen.
@@ -164,7 +169,7 @@ impl ReadinessRequest {
     /// so that is a failure only for a path that the user has named.
     pub fn accepts(&self, status: u32) -> bool {
         let first_error = if self.named { 400 } else { 500 };
-        (100..first_error).contains(&status)
+        (100..first_error).contains(&status) && status != TLS_REQUIRED
     }
 
     /// Returns whether both requests have the same host and path.
@@ -181,7 +186,9 @@ impl ReadinessRequest {
     pub fn describe(&self, status: u32) -> String {
         let Self { host, port, path, .. } = self;
         match status {
+            0 if self.tls => format!("GET {host}{path} got no response over TLS on port {port}"),
             0 => format!("GET {host}{path} got no response on port {port}"),
+            TLS_REQUIRED => format!("port {port} expects TLS: set the route's protocol to https"),
             status => format!("GET {host}{path} returned status {status}"),
         }
     }
@@ -283,7 +290,9 @@ impl Service {
 
         let mut requests: Vec<ReadinessRequest> = Vec::new();
         for route in route::effective_routes(self) {
-            if !is_forwarded(route) || route.protocol() != BackendProtocol::Http {
+            let is_http1 =
+                matches!(route.protocol(), BackendProtocol::Http | BackendProtocol::Https);
+            if !is_forwarded(route) || !is_http1 {
                 continue;
             }
 
@@ -337,8 +346,9 @@ fn request_for(route: &HttpRoute, named_path: Option<&str>) -> ReadinessRequest 
     };
 
     let https = route.scheme() != RouteScheme::Http;
+    let tls = route.protocol() == BackendProtocol::Https;
     let named = named_path.is_some();
-    ReadinessRequest { host, port: route.port, path, https, named, required: named }
+    ReadinessRequest { host, port: route.port, path, https, tls, named, required: named }
 }
 
 /// Returns the path that a task receives if a client requests the route's own path. For example, the
@@ -404,6 +414,21 @@ mod tests {
         let problem = named.find_problem(&not_found, None);
         assert_eq!(problem.unwrap(), "GET www.shop.test/up returned status 404");
         assert!(check(Some("none")).requests.is_empty());
+    }
+
+    #[test]
+    fn change_to_https_is_checked_again_over_tls() {
+        let check = |protocol: BackendProtocol| {
+            let route = HttpRoute { port: 8443, protocol: protocol.into(), ..HttpRoute::default() };
+            let spec = ServiceSpec { routes: vec![route], ..ServiceSpec::default() };
+            Service { spec: Some(spec), ..Service::default() }.readiness_check()
+        };
+        let plain = check(BackendProtocol::Http);
+        let https = check(BackendProtocol::Https);
+
+        assert!(plain.requests[0].accepts(400) && !plain.requests[0].accepts(TLS_REQUIRED));
+        assert!(https.requests[0].tls && !plain.requests[0].tls);
+        assert!(!https.has_same_target(&plain));
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Accessors for the routes of the HTTP ingress. `swarm-spec` parses and validates them.
 
 mod display;
+pub(crate) mod https_backend;
 mod settings;
 
 pub use settings::{DEFAULT_HTTP_PORT, DEFAULT_HTTPS_PORT};
@@ -24,8 +25,9 @@ pub const PATH_MATCHES: [(&str, PathMatch); 3] = [
     ("string-prefix", PathMatch::StringPrefix),
 ];
 /// Names of the backend protocols.
-pub const PROTOCOLS: [(&str, BackendProtocol); 4] = [
+pub const PROTOCOLS: [(&str, BackendProtocol); 5] = [
     ("http", BackendProtocol::Http),
+    ("https", BackendProtocol::Https),
     ("h2c", BackendProtocol::H2c),
     ("grpc", BackendProtocol::H2c),
     ("tls-passthrough", BackendProtocol::TlsPassthrough),

@@ -9,7 +9,7 @@
 //!   configuration.
 //! - [`middleware`], [`access_log`]: the processing of a request between its route and its task.
 //! - `site`: sign-in for routes.
-//! - [`upstream`]: load balancing, retries and the connections to tasks.
+//! - [`upstream`]: load balancing, retries and the connections to tasks. [`task_tls`]: TLS to a task.
 //! - `interim`, `http2_stream`: what the connections to clients and to tasks have in common.
 //! - [`process`]: the confined process; [`supervisor`]: the daemon's side; [`protocol`]: the
 //!   messages between them.
@@ -43,6 +43,7 @@ mod server;
 mod site;
 mod snapshot;
 pub mod supervisor;
+pub mod task_tls;
 #[cfg(test)]
 mod tests;
 pub mod upstream;

@@ -7,7 +7,7 @@
 //!   waits for one.
 //! - `selection`: the attempts of one request, and whether a failed one is retried.
 //! - `backend`, `pool`, `traffic`: connections, active requests and counters of one task.
-//! - `socket`, `http1`, `http2`, `transport`: one connection.
+//! - `socket`, `stream`, `http1`, `http2`, `transport`: one connection.
 //! - `outgoing`, `upload`, `exchange`, `download`, `tunnel`, `timeouts`: one request and its
 //!   response.
 
@@ -27,6 +27,7 @@ mod selection;
 mod service;
 mod socket;
 mod sticky;
+mod stream;
 mod target;
 #[cfg(test)]
 mod tests;

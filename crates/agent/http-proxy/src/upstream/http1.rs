@@ -10,9 +10,9 @@ use futures::FutureExt as _;
 use http::{Request, Response};
 use hyper::client::conn::http1::{Builder, Connection, Parts, SendRequest};
 use hyper_util::rt::TokioIo;
-use tokio::net::TcpStream;
 
 use super::socket::{Liveness, TaskStream};
+use super::stream::Stream;
 use super::timeouts::Timer;
 use super::transport::SendError;
 use super::upload::Reader;
@@ -39,8 +39,8 @@ pub struct Http1 {
 }
 
 impl Http1 {
-    /// Takes over a new TCP connection.
-    pub async fn new(stream: TcpStream, liveness: Liveness) -> io::Result<Self> {
+    /// Takes over a new connection.
+    pub async fn new(stream: Stream, liveness: Liveness) -> io::Result<Self> {
         let handshake = Builder::new()
             .max_buf_size(MAX_BUFFER_BYTES)
             // Copying a small body is cheaper than `writev`.
@@ -120,7 +120,7 @@ impl Http1 {
 
     /// After a response with status 101, returns `Ready` with the socket and the data that followed
     /// the response.
-    pub fn poll_upgrade(&mut self, cx: &mut Context<'_>) -> Poll<Option<(TcpStream, Bytes)>> {
+    pub fn poll_upgrade(&mut self, cx: &mut Context<'_>) -> Poll<Option<(Stream, Bytes)>> {
         if self.connection.is_some() {
             let _: Poll<()> = self.poll_with(cx, |_| Poll::Pending);
         }

@@ -85,6 +85,11 @@ impl Outgoing {
         request
     }
 
+    /// Returns the `Host` header of an HTTP/1.1 request, or an empty string.
+    pub fn host(&self) -> &str {
+        self.headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default()
+    }
+
     /// Returns whether the request may be sent again after the task may have processed it (RFC
     /// 9110, section 9.2.2).
     pub fn is_idempotent(&self) -> bool {

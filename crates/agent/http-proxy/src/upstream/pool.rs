@@ -15,9 +15,11 @@ use super::endpoint::Endpoint;
 use super::http1::Http1;
 use super::http2::Http2;
 use super::socket::{self, Liveness};
+use super::stream::Stream;
 use super::timeouts::Timer;
 use super::traffic::{Counters, Outcome};
 use super::transport::{Channel, Key, Protocol, Transport};
+use crate::task_tls;
 
 /// Time after which an unused connection is closed.
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -104,13 +106,13 @@ impl Pool {
 
     /// Returns an existing connection. An HTTP/1.1 connection must have been idle for less than
     /// `max_idle`.
-    pub fn checkout(&self, key: Key, max_idle: Duration) -> Option<Transport> {
+    pub fn checkout(&self, key: &Key, max_idle: Duration) -> Option<Transport> {
         if key.protocol == Protocol::Http2 {
             return self.checkout_http2(key);
         }
 
         let mut state = self.state.lock();
-        while let Some(index) = state.http1.iter().rposition(|entry| entry.key == key) {
+        while let Some(index) = state.http1.iter().rposition(|entry| entry.key == *key) {
             let mut entry = state.http1.remove(index);
             let idle_time = entry.used.elapsed();
             if idle_time >= max_idle {
@@ -119,23 +121,23 @@ impl Pool {
             }
             if entry.connection.is_reusable() {
                 let channel = Channel::Http1(entry.connection);
-                return Some(Transport { key, channel, idle_time: Some(idle_time) });
+                return Some(Transport { key: entry.key, channel, idle_time: Some(idle_time) });
             }
         }
         None
     }
 
-    fn checkout_http2(&self, key: Key) -> Option<Transport> {
+    fn checkout_http2(&self, key: &Key) -> Option<Transport> {
         let mut state = self.state.lock();
         let entry = state.http2.iter_mut().find(|entry| {
-            entry.key == key && entry.connection.is_open() && entry.connection.has_capacity()
+            entry.key == *key && entry.connection.is_open() && entry.connection.has_capacity()
         })?;
 
         let now = Instant::now();
         let idle_time = Some(now - entry.used);
         entry.used = now;
         let channel = Channel::Http2(entry.connection.clone(), Timer::default());
-        Some(Transport { key, channel, idle_time })
+        Some(Transport { key: key.clone(), channel, idle_time })
     }
 
     /// Takes back the connection of a complete response.
@@ -161,13 +163,17 @@ impl Pool {
             return tokio::time::timeout(timeout, self.connect_http2(key, timeout)).await?;
         };
         let stream = self.connect_tcp(key.port, liveness, timeout).await?;
+        let stream = match key.server_name.clone() {
+            Some(name) => Stream::from(task_tls::connect(stream, name).await?),
+            None => Stream::from(stream),
+        };
         let connection = Http1::new(stream, liveness).await?;
         Ok(Transport { key, channel: Channel::Http1(connection), idle_time: None })
     }
 
     async fn connect_http2(&self, key: Key, timeout: Duration) -> io::Result<Transport> {
         let _connecting = self.connecting.lock().await;
-        if let Some(transport) = self.checkout_http2(key) {
+        if let Some(transport) = self.checkout_http2(&key) {
             return Ok(transport);
         }
 
@@ -177,7 +183,8 @@ impl Pool {
 
         let mut state = self.state.lock();
         if !state.closed {
-            state.http2.push(Entry { key, connection: connection.clone(), used: Instant::now() });
+            let connection = connection.clone();
+            state.http2.push(Entry { key: key.clone(), connection, used: Instant::now() });
         }
 
         let channel = Channel::Http2(connection, Timer::default());

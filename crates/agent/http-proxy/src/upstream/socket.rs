@@ -11,6 +11,8 @@ use rustix::net::sockopt;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
+use super::stream::Stream;
+
 /// Time without traffic before the first keepalive probe.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(5);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
@@ -58,10 +60,10 @@ pub fn is_local_error(error: &io::Error) -> bool {
 
 /// A connection whose failure only the reading side reports. A task can respond and close before it
 /// has read the whole request, and the error of the next write must not preempt that response.
-pub struct TaskStream(pub TcpStream);
+pub struct TaskStream(pub Stream);
 
 /// Stalls a write to a closed connection. The pending read ends the exchange, and wakes the caller.
-fn stall_if_closed(poll: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
+fn stall_if_closed<T>(poll: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
     match poll {
         Poll::Ready(Err(error))
             if matches!(error.kind(), ErrorKind::BrokenPipe | ErrorKind::ConnectionReset) =>
@@ -104,7 +106,8 @@ impl AsyncWrite for TaskStream {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_flush(cx)
+        // With TLS, a flush writes too.
+        stall_if_closed(Pin::new(&mut self.0).poll_flush(cx))
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

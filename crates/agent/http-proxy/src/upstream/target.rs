@@ -29,6 +29,7 @@ use super::tunnel::Tunnel;
 use crate::body::Body;
 use crate::client::ClientInfo;
 use crate::site::Access;
+use crate::task_tls;
 
 /// Time for the last steps of an upgrade, which only flush buffers.
 const UPGRADE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -39,7 +40,7 @@ const UPGRADE_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct Target {
     service: Arc<Service>,
     port: u16,
-    h2c: bool,
+    protocol: BackendProtocol,
     request_timeouts: Timeouts,
     stream_timeouts: Timeouts,
     sticky_cookie: Option<Box<str>>,
@@ -59,7 +60,7 @@ impl Target {
             service,
             // The managers admit only valid ports. Nothing listens on port 0.
             port: u16::try_from(route.port).unwrap_or(0),
-            h2c: route.protocol() == BackendProtocol::H2c,
+            protocol: route.protocol(),
             request_timeouts: Timeouts::REQUEST.with_overrides(middleware),
             stream_timeouts: Timeouts::STREAM.with_overrides(middleware),
             sticky_cookie: sticky_cookie.filter(|name| !name.is_empty()).map(Box::from),
@@ -78,7 +79,7 @@ impl Target {
         let cookie = self.sticky_cookie.as_deref();
         let token = cookie.and_then(|name| Token::from_request(request.headers(), name));
         let access = request.extensions().get::<Access>().cloned();
-        let outgoing = Outgoing::new(request, self.h2c)?;
+        let outgoing = Outgoing::new(request, self.protocol == BackendProtocol::H2c)?;
         let timeouts =
             if outgoing.is_grpc { &self.stream_timeouts } else { &self.request_timeouts };
 
@@ -111,7 +112,8 @@ impl Target {
             let connect = |limit| pool.connect_tcp(self.port, Liveness::AllowBackpressure, limit);
             if let Some(stream) = selection.connect(&mut lease, connect).await? {
                 lease.conclude(Outcome { latency: Some(start.elapsed()), failed: false });
-                return Ok(Tunnel::new(stream, Bytes::new(), lease, self.stream_timeouts.idle));
+                let idle_timeout = self.stream_timeouts.idle;
+                return Ok(Tunnel::new(stream.into(), Bytes::new(), lease, idle_timeout));
             }
         }
     }
@@ -123,7 +125,9 @@ impl Target {
         token: Option<Token>,
         timeouts: &Timeouts,
     ) -> Result<(Response<Body>, Transport, Lease), Error> {
-        let key = Key { port: self.port, protocol: outgoing.protocol };
+        let is_https = self.protocol == BackendProtocol::Https;
+        let server_name = is_https.then(|| task_tls::server_name(outgoing.host()));
+        let key = Key { port: self.port, protocol: outgoing.protocol, server_name };
         let mut selection = Selection::new(&self.service, self.port, token);
         let mut same_backend = None;
 
@@ -133,10 +137,10 @@ impl Target {
                 None => selection.next_backend().await?,
             };
 
-            let mut transport = lease.pool.checkout(key, max_idle_time(outgoing, &selection));
+            let mut transport = lease.pool.checkout(&key, max_idle_time(outgoing, &selection));
             if transport.is_none() {
                 let pool = lease.pool.clone();
-                let connect = |limit| pool.connect(key, limit);
+                let connect = |limit| pool.connect(key.clone(), limit);
                 // Boxed to keep the future of the common case small.
                 transport = Box::pin(selection.connect(&mut lease, connect)).await?;
             }

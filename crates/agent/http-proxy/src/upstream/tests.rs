@@ -3,6 +3,7 @@
 mod balancing;
 mod fixture;
 mod holding;
+mod https;
 mod protocols;
 mod retries;
 mod timeouts;

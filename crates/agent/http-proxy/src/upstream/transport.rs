@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures::future::Either;
 use http::{Request, Response};
+use rustls::pki_types::ServerName;
 use tokio::time::Instant;
 
 use super::error::ExchangeError;
@@ -25,12 +26,14 @@ pub enum Protocol {
 }
 
 /// The properties that a request requires of a connection.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Key {
     /// Container port.
     pub port: u16,
     /// Protocol and socket options.
     pub protocol: Protocol,
+    /// The name for the TLS handshake, if the task speaks HTTPS.
+    pub server_name: Option<ServerName<'static>>,
 }
 
 /// A connection, or for HTTP/2 the right to open a stream.

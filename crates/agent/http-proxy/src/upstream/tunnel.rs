@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
-use tokio::net::TcpStream;
 use tokio::time::Instant;
 
 use super::backend::Lease;
+use super::stream::Stream;
 use super::timeouts::Timer;
 
 /// Maximum idle time after one direction has ended. A peer that ignores the end would otherwise
@@ -20,7 +20,7 @@ const HALF_CLOSED_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A connection to a task. It counts as an active request until it is dropped.
 pub struct Tunnel {
-    stream: TcpStream,
+    stream: Stream,
     /// Data that has already been read from the task.
     received: Bytes,
     idle_timeout: Duration,
@@ -29,7 +29,7 @@ pub struct Tunnel {
 
 impl Tunnel {
     pub(super) fn new(
-        stream: TcpStream,
+        stream: Stream,
         received: Bytes,
         mut lease: Lease,
         idle_timeout: Duration,
@@ -76,7 +76,7 @@ impl Tunnel {
         client.flush().await?;
 
         let (client_reader, client_writer) = tokio::io::split(client);
-        let (task_reader, task_writer) = self.stream.split();
+        let (task_reader, task_writer) = tokio::io::split(&mut self.stream);
         let upload = forward(client_reader, task_writer, is_half_closed);
         let download = forward(task_reader, client_writer, is_half_closed);
         tokio::try_join!(upload, download)?;

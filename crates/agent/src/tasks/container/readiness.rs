@@ -11,11 +11,13 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::join_all;
-use swarm_api::readiness::{ContainerPort, format_ports, parse_ports};
+use hyper::StatusCode;
+use swarm_api::readiness::{ContainerPort, TLS_REQUIRED, format_ports, parse_ports};
 use swarm_api::time::to_std_or;
 use swarm_api::{ReadinessCheck, ReadinessRequest, ReadinessResult, defaults, duration};
 use swarm_engine::HealthState;
-use tokio::net::TcpSocket;
+use swarm_http_proxy::task_tls;
+use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::{Instant, sleep, timeout};
 
 use self::request::{RESPONSE_TIMEOUT, fetch_status};
@@ -217,11 +219,29 @@ impl ContainerController {
             return None;
         }
 
-        let address = SocketAddr::new(self.ingress_address()?, request.port.try_into().ok()?);
+        let stream = self.connect_to_task(request.port).await?;
+        let server_name = task_tls::server_name(&request.host);
+        if request.tls {
+            let stream = task_tls::connect(stream, server_name).await.ok()?;
+            return fetch_status(stream, request).await;
+        }
+
+        // nginx, Apache, Tomcat and Go respond with 400 to a plain request on a port with TLS.
+        let status = fetch_status(stream, request).await?;
+        if status == u32::from(StatusCode::BAD_REQUEST.as_u16())
+            && let Some(stream) = self.connect_to_task(request.port).await
+            && task_tls::connect(stream, server_name).await.is_ok()
+        {
+            return Some(TLS_REQUIRED);
+        }
+        Some(status)
+    }
+
+    async fn connect_to_task(&self, port: u32) -> Option<TcpStream> {
+        let address = SocketAddr::new(self.ingress_address()?, port.try_into().ok()?);
         let created = self.node.networks.run_in_sandbox(self.task.id(), TcpSocket::new_v4).await;
         let socket = created.ok()?.ok()?;
-        let stream = timeout(RESPONSE_TIMEOUT, socket.connect(address)).await.ok()?.ok()?;
-        fetch_status(stream, request).await
+        timeout(RESPONSE_TIMEOUT, socket.connect(address)).await.ok()?.ok()
     }
 
     fn ingress_address(&self) -> Option<IpAddr> {

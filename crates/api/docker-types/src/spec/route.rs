@@ -8,7 +8,7 @@ use crate::wire::{StringMap, objects};
 
 names! {
     PathMatch { Prefix => "prefix", Exact => "exact", StringPrefix => "string-prefix" }
-    BackendProtocol { Http => "http", H2c => "h2c", TlsPassthrough => "tls-passthrough" }
+    BackendProtocol { Http => "http", Https => "https", H2c => "h2c", TlsPassthrough => "tls-passthrough" }
     RouteScheme { Redirect => "redirect", Both => "both", Http => "http", Https => "https" }
     CertificateIssuer { Auto => "auto", Acme => "acme", Cluster => "cluster", Secret => "secret" }
 }

@@ -247,11 +247,13 @@ impl<'a> Router<'a> {
         let port = options.number::<std::num::NonZeroU16>("server.port")?;
         self.template.port = port.ok_or(RouterError::NoPort)?.get().into();
 
-        let backend = options.parse("server.scheme", "http or h2c", |scheme| match scheme {
-            "http" => Some(BackendProtocol::Http),
-            "h2c" => Some(BackendProtocol::H2c),
-            _ => None,
-        })?;
+        let backend =
+            options.parse("server.scheme", "http, https or h2c", |scheme| match scheme {
+                "http" => Some(BackendProtocol::Http),
+                "https" => Some(BackendProtocol::Https),
+                "h2c" => Some(BackendProtocol::H2c),
+                _ => None,
+            })?;
         self.template.set_protocol(backend.unwrap_or_default());
         options.accept_true("passhostheader");
 

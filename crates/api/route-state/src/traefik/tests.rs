@@ -170,7 +170,8 @@ fn selects_ports_by_entry_point_and_tls() {
         ("routers.r.tls.options=mtls@file", &["redirect a.test/ disabled"]),
         ("routers.r.tls=true\nrouters.s.rule=Host(`a.test`)", &["http a.test/", "https a.test/"]),
         ("traefik.enable=false", &[]),
-        ("services.app.loadbalancer.server.scheme=https", &["both a.test/ disabled"]),
+        ("services.app.loadbalancer.server.scheme=https", &["both a.test/"]),
+        ("services.app.loadbalancer.server.scheme=ftp", &["both a.test/ disabled"]),
     ] {
         let result =
             translate_labels(&format!("Traefik.HTTP.Routers.R.Rule=Host(`a.test`)\n{labels}"));

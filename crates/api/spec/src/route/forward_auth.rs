@@ -42,6 +42,11 @@ pub enum AuthError {
     /// The address has a scheme that the proxy does not use for tasks.
     #[error("service {0} is reached without TLS over the ingress network: use http://")]
     Tls(String),
+    /// The host belongs to a route whose tasks expect TLS.
+    #[error(
+        "the route of service {0} has the protocol https: use a port of that service without TLS"
+    )]
+    HttpsTasks(String),
     /// The policy of the user's stack does not allow the target.
     #[error("service {target} belongs to another stack: an admin can allow it with '{command}'")]
     Denied {
@@ -223,27 +228,33 @@ impl<'a> AuthResolver<'a> {
     ) -> Result<AuthTarget<'a>, AuthError> {
         let wildcards = parent_domains(&address.host).map(|domain| format!("*.{domain}"));
         let mut hosts = std::iter::once(address.host.clone()).chain(wildcards);
-        let target = hosts
+        let (service, route) = hosts
             .find_map(|host| self.best_route(&host, address))
             .ok_or_else(|| AuthError::NotFound(address.host.clone()))?;
 
         // An operator may be able to claim any unused host, including the name of a service that is about to
         // be redeployed.
-        if target.service.is_restricted() && stack_of(target.service) != stack_of(user) {
-            return Err(AuthError::OperatorHost(target.service.spec_name().to_owned()));
+        if service.is_restricted() && stack_of(service) != stack_of(user) {
+            return Err(AuthError::OperatorHost(service.spec_name().to_owned()));
         }
-        Ok(target)
+        if route.protocol() == BackendProtocol::Https {
+            return Err(AuthError::HttpsTasks(service.spec_name().to_owned()));
+        }
+        Ok(AuthTarget { service, port: route.port })
     }
 
-    /// Returns the target of the route for `host` that takes precedence for the path of `address`.
-    fn best_route(&self, host: &str, address: &Address<'_>) -> Option<AuthTarget<'a>> {
+    /// Returns the route for `host` that takes precedence for the path of `address`.
+    fn best_route(
+        &self,
+        host: &str,
+        address: &Address<'_>,
+    ) -> Option<(&'a Service, &'a HttpRoute)> {
         let matching =
             self.by_host.get(host)?.iter().filter(|(_, route)| address.matches_path(route));
-        let &(service, route) = matching.max_by_key(|(_, route)| {
+        matching.copied().max_by_key(|(_, route)| {
             let is_exact = route.path_match() == PathMatch::Exact;
             let has_scheme = route.uses_https_port() == address.is_https;
             (route.priority, is_exact, route.path.len(), has_scheme)
-        })?;
-        Some(AuthTarget { service, port: route.port })
+        })
     }
 }

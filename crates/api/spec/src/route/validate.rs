@@ -62,7 +62,7 @@ pub fn canonicalize(route: &mut HttpRoute) -> Result<(), RouteError> {
 
     match route.protocol() {
         BackendProtocol::TlsPassthrough => check_passthrough(route),
-        BackendProtocol::Http | BackendProtocol::H2c => Ok(()),
+        BackendProtocol::Http | BackendProtocol::Https | BackendProtocol::H2c => Ok(()),
     }
 }
 

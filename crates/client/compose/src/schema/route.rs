@@ -25,7 +25,7 @@ pub(super) const KEYS: &[Key] = &[
     supported_with_note("services.*.x-http.[].port", "container port; 80 by default"),
     supported_with_note(
         "services.*.x-http.[].protocol",
-        "http (the default), h2c, grpc or tls-passthrough",
+        "http (the default), https, h2c, grpc or tls-passthrough",
     ),
     supported_with_note(
         "services.*.x-http.[].scheme",

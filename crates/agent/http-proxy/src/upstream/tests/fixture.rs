@@ -17,7 +17,7 @@ use hyper_util::server::conn::auto;
 use swarm_api::{
     BackendProtocol, HttpBackend, HttpMiddleware, HttpRoute, HttpServiceAssignment, HttpTraffic,
 };
-use tokio::io::AsyncReadExt as _;
+use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::body::{Body, BodyError};
@@ -221,7 +221,7 @@ pub async fn get(target: &Target) -> String {
 }
 
 /// Reads until the data ends with `suffix` or the connection is closed.
-pub async fn read_until(stream: &mut TcpStream, suffix: &str) -> String {
+pub async fn read_until(stream: &mut (impl AsyncRead + Unpin), suffix: &str) -> String {
     let mut data = Vec::new();
     while !data.ends_with(suffix.as_bytes()) {
         let Ok(byte) = stream.read_u8().await else { break };

@@ -101,7 +101,7 @@ async fn open_streams_do_not_block_new_calls() {
 }
 
 /// Returns a client connection to a server that forwards its requests to `target`.
-async fn connect_through(target: Target) -> TcpStream {
+pub async fn connect_through(target: Target) -> TcpStream {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
     let forward = move |request: Request<Incoming>| {

@@ -10,7 +10,7 @@ use hyper::client::conn::http1;
 use hyper::{Request, header};
 use hyper_util::rt::TokioIo;
 use swarm_api::ReadinessRequest;
-use tokio::net::TcpStream;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout;
 
 /// Time that a task has to send the head of its response.
@@ -22,7 +22,10 @@ const USER_AGENT: &str = "swarmd-readiness";
 
 /// Sends `request` and returns the status of the response, or `None` if no HTTP response arrives.
 /// Interim responses, such as `103 Early Hints`, are skipped.
-pub(super) async fn fetch_status(stream: TcpStream, request: &ReadinessRequest) -> Option<u32> {
+pub(super) async fn fetch_status(
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    request: &ReadinessRequest,
+) -> Option<u32> {
     let message = Request::get(request.path.as_str())
         .header(header::HOST, request.host.as_str())
         .header(header::USER_AGENT, USER_AGENT)
@@ -59,7 +62,7 @@ pub(super) async fn fetch_status(stream: TcpStream, request: &ReadinessRequest) 
 #[cfg(test)]
 mod tests {
     use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
-    use tokio::net::TcpListener;
+    use tokio::net::{TcpListener, TcpStream};
 
     use super::*;
 
