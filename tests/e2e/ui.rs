@@ -1,6 +1,7 @@
 //! Web UI tests, using raw HTTP requests and, if one is installed, a real browser.
 
 mod deployments;
+mod generated;
 mod pages;
 mod sign_in;
 mod sites;
