@@ -27,6 +27,18 @@ pub fn databases() -> PathBuf {
     build_archive("databases", "tests/images/databases.sh")
 }
 
+/// Returns the path of the archive of `mysql:test`, and builds it if necessary.
+pub fn mysql() -> PathBuf {
+    crate::find_tool("databases-new/bin/mysqld");
+    build_archive("mysql", "tests/images/databases-new.sh")
+}
+
+/// Returns the path of the archive of `postgres:18`, and builds it if necessary.
+pub fn postgres_18() -> PathBuf {
+    crate::find_tool("databases-new/bin/postgres");
+    build_archive("postgres-18", "tests/images/databases-new.sh")
+}
+
 /// Returns the path of the archive of `etcd:test`, and builds it if necessary.
 pub fn etcd() -> PathBuf {
     crate::find_tool("etcd/usr/bin/etcd");

@@ -48,7 +48,9 @@ pub use external::{BackgroundProcess, find_on_path, find_tool};
 pub use flood::{Flood, ResponseCounts};
 pub use git_server::GitServer;
 pub use http::{HttpConnection, HttpResponse, fetch, get};
-pub use image::{APPLICATIONS, application, busybox, databases, etcd, postgres, traefik};
+pub use image::{
+    APPLICATIONS, application, busybox, databases, etcd, mysql, postgres, postgres_18, traefik,
+};
 pub use isolation::isolate_network;
 pub use kernel_state::check_kernel_state;
 pub use planted::write_vulnerability_database;

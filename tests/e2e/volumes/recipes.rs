@@ -5,11 +5,12 @@
 //! run as root, and the entrypoint gives the files to an unprivileged user who runs the server.
 
 mod etcd;
+mod major_upgrade;
 
 use std::time::Duration;
 
 use serde_json::json;
-use support::{Cluster, databases, eventually_within, workspace};
+use support::{Cluster, databases, eventually_within, mysql, workspace};
 use tempfile::TempDir;
 
 use super::exec;
@@ -34,7 +35,7 @@ struct Database {
     list: &'static str,
 }
 
-const DATABASES: [Database; 4] = [
+const DATABASES: [Database; 6] = [
     Database {
         name: "PostgreSQL",
         image: "databases:test",
@@ -58,10 +59,30 @@ const DATABASES: [Database; 4] = [
         list: "mariadb -u root -psecret -Ne 'SELECT i FROM test.t ORDER BY i'",
     },
     Database {
+        name: "MySQL",
+        image: "mysql:test",
+        path: "/var/lib/mysql",
+        // Only the first start sets the password, so a restore must bring it back.
+        start: "[ -e /var/lib/mysql/mysql ] && exec mysqld; mysqld --initialize-insecure; \
+            echo \"ALTER USER root@localhost IDENTIFIED BY 'secret'; CREATE DATABASE test; \
+            CREATE TABLE test.t (i int PRIMARY KEY);\" > /tmp/init.sql; \
+            exec mysqld --init-file=/tmp/init.sql",
+        append: "mysql -u root -psecret -e \"INSERT INTO test.t VALUES ($i)\"",
+        list: "mysql -u root -psecret -Ne 'SELECT i FROM test.t ORDER BY i'",
+    },
+    Database {
         name: "Redis",
         image: "databases:test",
         path: "/data",
-        start: "exec redis-server --dir /data --appendonly yes",
+        start: "exec redis-server --dir /data --requirepass secret",
+        append: "redis-cli -e RPUSH t $i",
+        list: "redis-cli -e LRANGE t 0 -1",
+    },
+    Database {
+        name: "Redis",
+        image: "databases:test",
+        path: "/data",
+        start: "exec redis-server --dir /data --requirepass secret --appendonly yes",
         append: "redis-cli -e RPUSH t $i",
         list: "redis-cli -e LRANGE t 0 -1",
     },
@@ -79,12 +100,14 @@ const DATABASES: [Database; 4] = [
 ];
 
 #[test]
-#[ignore = "needs root, databases, postgresql"]
+#[ignore = "needs root, databases, databases-new, postgresql"]
 fn documented_recipes_restore_a_consistent_database() {
     let cluster = Cluster::new(1, 0);
     let target = TempDir::new_in("/var/tmp").unwrap();
     let url = target.path().display().to_string();
-    cluster.ctl("m1", &["image", "load", "-q", "-i", &databases().display().to_string()]).ok();
+    for archive in [databases(), mysql()] {
+        cluster.ctl("m1", &["image", "load", "-q", "-i", &archive.display().to_string()]).ok();
+    }
     cluster
         .ctl(
             "m1",
@@ -123,7 +146,13 @@ fn deploy(cluster: &Cluster, stack: &str, database: &Database) {
         "image": image,
         "user": "root",
         "command": ["sh", "-c", escape(&entrypoint)],
-        "environment": {"START": escape(start), "PGDATA": path, "MARIADB_ROOT_PASSWORD": "secret"},
+        "environment": {
+            "START": escape(start),
+            "PGDATA": path,
+            "MARIADB_ROOT_PASSWORD": "secret",
+            "MYSQL_ROOT_PASSWORD": "secret",
+            "REDISCLI_AUTH": "secret",
+        },
         "init": true,
         "stop_signal": "KILL",
         "volumes": [format!("data:{path}")],

@@ -167,7 +167,7 @@ fn run_differential(release: &Release, _: u64) -> Result<()> {
 }
 
 fn run_recipes(release: &Release, _: u64) -> Result<()> {
-    run_tests(release, "volumes::recipes::", &["databases", "etcd", "postgresql"])
+    run_tests(release, "volumes::recipes::", &["databases", "databases-new", "etcd", "postgresql"])
 }
 
 fn run_sign_in(release: &Release, _: u64) -> Result<()> {

@@ -24,10 +24,11 @@ use crate::workspace;
 /// Docker Engine 28 is only in Debian testing, which will drop it. The databases take minutes to
 /// test, three tools serve the package repositories, Wine needs a cross-compiled client, Glewlwyd
 /// is a second identity provider, and the others serve comparisons.
-pub const QUALIFICATION_ONLY: [&str; 11] = [
+pub const QUALIFICATION_ONLY: [&str; 12] = [
     "apt-ftparchive",
     "createrepo_c",
     "databases",
+    "databases-new",
     "dnf",
     "docker-engine",
     "etcd",
@@ -129,6 +130,7 @@ const TOOLS: &[Tool] = &[
     tree("cosign2", &[Debian("trixie", &["cosign"])]),
     files("cosign3", &[Conda(&["cosign=3.0.4=0"])], &[("bin/cosign", "cosign3/usr/bin/cosign")]),
     tree("databases", &[Debian("bookworm", DATABASE_PACKAGES)]),
+    tree("databases-new", &[Conda(NEW_DATABASE_PACKAGES)]),
     files("docker", &[Conda(&["docker-cli=28.3.1=0"])], &[("bin/docker", "docker")]),
     files("docker-new", &[Conda(&["docker-cli=29.5.2=0"])], &[("bin/docker", "docker-new")]),
     // setuptools builds the dependencies that have no wheel, and provides `distutils`.
@@ -301,6 +303,34 @@ const DATABASE_PACKAGES: &[&str] = &[
     "libreadline8",
     "libsqlite3-0",
     "liburing2",
+];
+
+/// MySQL and PostgreSQL 18, which Debian 12 lacks, and their libraries.
+const NEW_DATABASE_PACKAGES: &[&str] = &[
+    "mysql-client=9.6.0=0",
+    "mysql-common=9.6.0=0",
+    "mysql-server=9.6.0=0",
+    "postgresql=18.6=3",
+    "cyrus-sasl=2.1.28=1",
+    "icu=78.3=2",
+    "keyutils=1.6.3=1",
+    "krb5=1.22.2=2",
+    "libabseil=20260107.1=0",
+    "libedit=3.1.20260512=0",
+    "libgcc=16.2.0=7",
+    "libiconv=1.18=3",
+    "libpq=18.6=3",
+    "libprotobuf=6.33.5=2",
+    "libstdcxx=16.2.0=7",
+    "liburing=2.14=0",
+    "libxml2-16=2.15.4=1",
+    "libzlib=1.3.2=3",
+    "lz4-c=1.10.0=2",
+    "ncurses=6.6=1",
+    "openldap=2.6.13=0",
+    "openssl=3.6.5=0",
+    "readline=8.3=1",
+    "zstd=1.5.7=7",
 ];
 
 /// The name server Knot, with the libraries that a minimal system lacks.
