@@ -144,6 +144,7 @@ fn stack_pages() {
         scope.spawn(|| run("docs/how-to/stacks.md", &cluster));
         scope.spawn(|| run("docs/how-to/single-host-files.md", &cluster));
         scope.spawn(|| run("docs/how-to/compose-projects.md", &cluster));
+        scope.spawn(|| run("docs/how-to/generated-values.md", &cluster));
         scope.spawn(|| run("docs/how-to/checks.md", &cluster));
         run("docs/how-to/lifecycle.md", &cluster);
     });
