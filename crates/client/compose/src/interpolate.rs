@@ -62,7 +62,7 @@ pub fn interpolate(
 
 /// Like [`interpolate`], for `.env` files, which only Compose reads. An unbraced name has no default,
 /// and a default is expanded, except for the unset variables that `unexpanded` then lists.
-pub(crate) fn interpolate_as_compose(
+pub fn interpolate_as_compose(
     template: &str,
     env: &BTreeMap<String, String>,
 ) -> Result<Interpolated, InterpolateError> {

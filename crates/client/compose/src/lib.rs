@@ -106,6 +106,15 @@ pub struct Rendered {
     pub warnings: Vec<String>,
 }
 
+/// Parses the only document of the file `name`, and expands its aliases. A scalar is a string unless
+/// JSON has the same spelling for it.
+pub fn from_yaml(name: &str, text: &str) -> Result<serde_json::Value, Diagnostic> {
+    match yaml::parse_documents(&name.into(), text)?.as_slice() {
+        [document] => Ok(render::to_json(document)),
+        _ => Err(Diagnostic::global(format!("{name}: expected one YAML document"))),
+    }
+}
+
 /// Serializes a JSON value as a YAML document.
 pub fn to_yaml(value: &serde_json::Value) -> String {
     render::render(&render::from_json(value))

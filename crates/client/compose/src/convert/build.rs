@@ -35,8 +35,10 @@ impl<'a> Converter<'a> {
         }
 
         // The node fetches a remote context. Only the user's own files may request that: otherwise
-        // an untrusted repository could make the node contact any URL.
-        let (context, dockerfile) = if is_remote(&context) && self.context.access.is_host() {
+        // an untrusted repository could make the node contact any URL. The caller of a partial
+        // load decides what it builds.
+        let allows_remote = self.context.access.is_host() || self.context.access.is_partial();
+        let (context, dockerfile) = if is_remote(&context) && allows_remote {
             (context.into(), dockerfile.into())
         } else {
             let context = self.context.resolve_path(&context);
