@@ -35,9 +35,11 @@ pub(crate) const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(8);
 /// Minimum timeout for one attempt of [`SLOW_METHODS`]. Another attempt would only repeat the work.
 const SLOW_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Methods whose duration grows with the size of a stack, or that wait for an outside server.
-const SLOW_METHODS: [&str; 6] = [
+const SLOW_METHODS: [&str; 8] = [
     "apply_stack",
     "batch_update_services",
+    "get_template",
+    "list_templates",
     "remove_stack",
     "rollback_stack",
     "simulate_change",

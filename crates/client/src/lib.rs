@@ -129,6 +129,7 @@ pub mod people;
 pub mod rollout;
 pub mod ssh;
 pub mod stack;
+pub mod template;
 pub mod upload;
 mod usage_history;
 pub mod volume;

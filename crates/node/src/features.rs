@@ -12,6 +12,7 @@ use futures::future::BoxFuture;
 use swarm_agent::images::fetch::Fetcher;
 use swarm_backup::{Backup, BackupReader, ProcessClient, RepositoryClient};
 use swarm_ca::Credentials;
+use swarm_catalog::Templates;
 use swarm_gitops::{Gitops, Syncer};
 use swarm_history::History;
 use swarm_ingress::{Ingress, RemoteAcmeServer};
@@ -20,6 +21,7 @@ use swarm_manager::feature::{Environment, Feature};
 use swarm_migration::Migration;
 use swarm_notifications::{NetworkSender, NotificationSender, Notifications};
 use swarm_registry::{EngineRegistry, ImageRegistry, Registry};
+use swarm_stack_source::StackHelper;
 use swarm_trust::node_admission::{self, PolicyLocation};
 use swarm_trust::scanner::ScannerHost;
 use swarm_trust::{CosignKeys, EngineScanner, EngineVerifier, ImageVerifier, ManagerSource, Trust};
@@ -38,6 +40,7 @@ pub fn list(env: &Environment, systems: ExternalSystems) -> Vec<Box<dyn Feature>
         Box::new(Trust::new(env, systems.verifier, Arc::new(CosignKeys), systems.scanner)),
         Box::new(Registry::new(env, systems.registries)),
         Box::new(Gitops::new(systems.syncer)),
+        Box::new(Templates::new(systems.stack_helper)),
         Box::new(Notifications::new(systems.notifier)),
         Box::new(History::new(env)),
         Box::new(Upgrade::new(env, snapshot_dir)),
@@ -54,6 +57,7 @@ pub struct ExternalSystems {
     scanner: Arc<dyn ScannerHost>,
     registries: Arc<dyn ImageRegistry>,
     syncer: watch::Receiver<Option<Arc<Syncer>>>,
+    stack_helper: StackHelper,
     notifier: Arc<dyn NotificationSender>,
 }
 
@@ -77,6 +81,7 @@ impl ExternalSystems {
             )?),
             registries: Arc::new(EngineRegistry(host.engine.clone())),
             syncer: host.gitops.subscribe(),
+            stack_helper: host.stack_helper.clone(),
             notifier: Arc::new(NetworkSender { cluster_id }),
         })
     }

@@ -46,6 +46,8 @@ fn main() -> Result<(), Box<dyn Error>> {
                 "EnableAcmeRequest",
                 "SetDnsProviderRequest",
                 "VolumeChunk",
+                "GetTemplateRequest",
+                "GetTemplateResponse",
             ]
             .map(|message| format!(".swarm.v1.{message}")),
         )

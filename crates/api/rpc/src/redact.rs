@@ -7,10 +7,11 @@ use swarm_api::HIDDEN;
 use swarm_api::impl_opaque_debug;
 
 use crate::{
-    EnableAcmeRequest, EngineChunk, GetRecoveryKeyResponse, GetUnlockKeyResponse,
-    InvitationResponse, IssueCertificateRequest, JoinRequest, KeyFile, RotateRootCaRequest,
-    SetDnsProviderRequest, SignInRequest, SignInResponse, UnlockRequest, UpdateClusterRequest,
-    UpdateConfigDataRequest, UpdateSecretDataRequest, VolumeChunk,
+    EnableAcmeRequest, EngineChunk, GetRecoveryKeyResponse, GetTemplateRequest,
+    GetTemplateResponse, GetUnlockKeyResponse, InvitationResponse, IssueCertificateRequest,
+    JoinRequest, KeyFile, RotateRootCaRequest, SetDnsProviderRequest, SignInRequest,
+    SignInResponse, UnlockRequest, UpdateClusterRequest, UpdateConfigDataRequest,
+    UpdateSecretDataRequest, VolumeChunk,
 };
 
 impl Debug for EngineChunk {
@@ -51,6 +52,8 @@ impl Debug for JoinRequest {
 }
 
 impl_opaque_debug!(
+    GetTemplateRequest,
+    GetTemplateResponse,
     VolumeChunk,
     GetUnlockKeyResponse,
     GetRecoveryKeyResponse,

@@ -1,5 +1,5 @@
 //! The `checkout` subcommand, which converts the Compose files of a commit and sends its build
-//! contexts.
+//! contexts, or sends its templates.
 #![forbid(unsafe_code)]
 
 use std::io;
@@ -9,8 +9,8 @@ use swarm_git::limits::FETCH_TIMEOUT;
 use swarm_git::protocol::Channel;
 use swarm_git_sandbox::confinement::{self, CHECKOUT_DIR};
 use swarm_git_sandbox::fetch;
-use swarm_stack_source::protocol::{LoadRequest, respond_stack};
-use swarm_stack_source::{ConvertedStack, SourceError, convert};
+use swarm_stack_source::protocol::{CheckoutRequest, LoadRequest, respond_stack};
+use swarm_stack_source::{ConvertedStack, SourceError, catalog, convert};
 
 use crate::context::Contexts;
 
@@ -21,7 +21,11 @@ pub fn serve(tmpfs: Option<&Path>) -> io::Result<()> {
     confinement::enter_checkout()?;
 
     let mut channel = Channel::open()?;
-    let request: LoadRequest = channel.read()?;
+    let request = match channel.read::<CheckoutRequest>()? {
+        CheckoutRequest::Load(request) => request,
+        CheckoutRequest::Catalog => return catalog::respond(&mut channel, Path::new(CHECKOUT_DIR)),
+    };
+
     let mut contexts = Contexts::load();
     respond_stack(&mut channel, &load(&request, &mut contexts))?;
 

@@ -30,6 +30,10 @@ pub fn serve() -> io::Result<()> {
         FilesRequest::Settings(request) => {
             channel.respond(&service_settings(&request).map_err(SourceError::invalid_content))
         }
+        FilesRequest::Template(blueprint, settings) => {
+            let rendered = swarm_blueprint::render(&blueprint, &settings);
+            channel.respond(&rendered.map_err(SourceError::invalid_content))
+        }
     }
 }
 

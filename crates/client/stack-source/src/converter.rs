@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use swarm_blueprint::{Blueprint, Rendered, Settings};
 use swarm_git::limits::RESPONSE_TIMEOUT;
 use swarm_git::{Process, SourceError};
 use tokio::sync::Semaphore;
@@ -33,6 +34,17 @@ impl Converter {
         let _slot = self.slots.acquire().await;
         let mut process = Process::spawn(&self.program, self.args)?;
         request_stack(&mut process, &FilesRequest::Convert(request.clone())).await
+    }
+
+    /// Converts a template of a catalog to a Compose file.
+    pub async fn render_template(
+        &self,
+        blueprint: Blueprint,
+        settings: Settings,
+    ) -> Result<Rendered, SourceError> {
+        let _slot = self.slots.acquire().await;
+        let mut process = Process::spawn(&self.program, self.args)?;
+        process.call(&FilesRequest::Template(Box::new(blueprint), settings), RESPONSE_TIMEOUT).await
     }
 
     /// Reads the settings of a service from its Compose file, after an optional edit.

@@ -9,13 +9,14 @@ use serde::de::DeserializeOwned;
 use swarm_git::limits::{FETCH_TIMEOUT, MAX_CHECKOUT_BYTES, RESPONSE_TIMEOUT};
 use swarm_git::protocol::GitResponse;
 use swarm_git::{ErrorKind, GitClient, Process, Repository, SourceError};
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
 use crate::cache::{CheckoutCache, Workspace};
+use crate::catalog::{self, Catalog};
 use crate::checkout::Checkout;
 use crate::converter::Converter;
-use crate::protocol::{LoadRequest, request_stack};
+use crate::protocol::{CheckoutRequest, LoadRequest, request_stack};
 use crate::stack::{ConvertedStack, LoadOptions};
 
 /// Maximum number of concurrent processes that serve [`StackHelper::call`].
@@ -90,13 +91,7 @@ impl StackHelper {
         commit: &str,
         options: &LoadOptions,
     ) -> Result<(ConvertedStack, Checkout), SourceError> {
-        // The size is unknown until the commit is fetched, so reserve the maximum.
-        let mut memory = self
-            .memory
-            .clone()
-            .acquire_many_owned(MAX_CHECKOUT_MIB)
-            .await
-            .map_err(|error| SourceError::internal("reserve memory", error))?;
+        let mut memory = self.reserve_memory().await?;
 
         // All attempts share one deadline, because other stacks may be waiting for the memory.
         let attempts = timeout(FETCH_TIMEOUT, self.check_out(&options.stack, repository, commit));
@@ -106,7 +101,7 @@ impl StackHelper {
             SourceError::new(ErrorKind::Unavailable, message)
         })??;
         let request = LoadRequest { options: options.clone(), omitted: fetched.omitted };
-        let stack = request_stack(&mut process, &request).await?;
+        let stack = request_stack(&mut process, &CheckoutRequest::Load(Box::new(request))).await?;
 
         // Without builds, few files are read, and keeping all of them is not worth the memory.
         if let Some(workspace) = &mut workspace
@@ -119,6 +114,23 @@ impl StackHelper {
         let used_mib = (fetched.used_bytes >> 20) as usize;
         let used = memory.split(used_mib).unwrap_or(memory);
         Ok((stack, Checkout::new(process, workspace, used)))
+    }
+
+    /// Fetches `commit`, a result of [`Self::resolve`], and reads its templates.
+    pub async fn read_catalog(
+        &self,
+        repository: &Repository,
+        commit: &str,
+    ) -> Result<Catalog, SourceError> {
+        let _memory = self.reserve_memory().await?;
+        let (mut process, _) = self.git.check_out(repository, commit, None).await?;
+        catalog::request(&mut process).await
+    }
+
+    /// Reserves the maximum size of a checkout, whose size is unknown until the commit is fetched.
+    async fn reserve_memory(&self) -> Result<OwnedSemaphorePermit, SourceError> {
+        let permit = self.memory.clone().acquire_many_owned(MAX_CHECKOUT_MIB).await;
+        permit.map_err(|error| SourceError::internal("reserve memory", error))
     }
 
     /// Updates the stack's previous checkout, or creates a new one.

@@ -7,6 +7,7 @@
 //!   contexts.
 //! - [`CheckoutCache`]: keeps these files for the next commit.
 //! - [`Converter`]: conversion of in-memory files, which `swarmctl ui` also uses.
+//! - [`catalog`]: the templates in a repository.
 //! - [`protocol`]: the messages between the daemon and the process.
 //! - [`convert`]: the process's side of a conversion.
 //! - [`sops`]: the messages for age keys and SOPS files.
@@ -20,6 +21,8 @@
 
 #[cfg(target_os = "linux")]
 mod cache;
+#[cfg(target_os = "linux")]
+pub mod catalog;
 #[cfg(target_os = "linux")]
 mod checkout;
 #[cfg(target_os = "linux")]

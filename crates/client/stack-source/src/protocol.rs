@@ -5,17 +5,20 @@
 //! |---|---|---|
 //! | `convert` | `ConvertRequest` | `ConvertedStack`, then a frame with the spec |
 //! | or | `SettingsRequest` | `ServiceSettings` |
+//! | or | A blueprint and its settings | `swarm_blueprint::Rendered` |
 //! | `age-key` | `()` | `sops::KeyPair` |
 //! | `decrypt` | `sops::DecryptRequest` | `sops::DecryptResponse` |
 //! | `checkout`, after the Git request | [`LoadRequest`] | `ConvertedStack`, then a frame with the spec |
 //! | then repeatedly | [`ContextRequest::List`] | [`ContextHeader`], then a frame with the listing |
 //! | | [`ContextRequest::Send`] | `()`, frames with the files, an empty frame, and `()` |
+//! | or, after the Git request | [`CheckoutRequest::Catalog`] | `Catalog`, then a frame with each logo |
 
 use std::io;
 
 use prost::Message;
 use serde::{Deserialize, Serialize};
 use swarm_api::StackSpec;
+use swarm_blueprint::{Blueprint, Settings};
 use swarm_client::build::{BuildOptions, FileRequest};
 use swarm_git::limits::RESPONSE_TIMEOUT;
 use swarm_git::protocol::{Channel, OmittedPath};
@@ -28,6 +31,14 @@ use crate::stack::{ConvertRequest, ConvertedStack, LoadOptions, SettingsRequest}
 pub(crate) enum FilesRequest {
     Convert(ConvertRequest),
     Settings(SettingsRequest),
+    Template(Box<Blueprint>, Settings),
+}
+
+/// The first request to a process that has checked out a commit.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum CheckoutRequest {
+    Load(Box<LoadRequest>),
+    Catalog,
 }
 
 /// A request to convert the Compose files of a checkout.

@@ -47,6 +47,7 @@ impl TestManager {
             scanner: Arc::new(Offline),
             registries: Arc::new(Offline),
             syncer: watch::channel(None).1,
+            stack_helper: swarm_stack_source::StackHelper::new(dir.path().join("missing")),
             notifier: Arc::new(Offline),
         };
         let config = ManagerConfig {

@@ -40,6 +40,7 @@ const ASYNC_PACKAGES: &[&str] = &[
     "swarm-budget",
     "swarm-builder",
     "swarm-ca",
+    "swarm-catalog",
     "swarm-client",
     "swarm-conformance",
     "swarm-controller",

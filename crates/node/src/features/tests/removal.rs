@@ -12,12 +12,13 @@ use super::*;
 const MISSING: &str = "build of swarmd does not include";
 
 /// One RPC of each feature.
-const RPCS: [(&str, &str); 9] = [
+const RPCS: [(&str, &str); 10] = [
     ("ingress", "/swarm.v1.Ingress/ListRoutes"),
     ("backup", "/swarm.v1.Backups/ListBackups"),
     ("trust", "/swarm.v1.Trust/ListTrustKeys"),
     ("registry", "/swarm.v1.Registry/GetRegistry"),
     ("gitops", "/swarm.v1.Gitops/SyncStack"),
+    ("catalog", "/swarm.v1.Catalog/ListTemplates"),
     ("notifications", "/swarm.v1.Notifications/ListNotificationTargets"),
     ("history", "/swarm.v1.History/ListEvents"),
     ("upgrade", "/swarm.v1.Upgrades/GetUpgrade"),
@@ -102,6 +103,11 @@ async fn manager_works_without_registry() {
 #[tokio::test]
 async fn manager_works_without_gitops() {
     assert_only_missing("gitops").await;
+}
+
+#[tokio::test]
+async fn manager_works_without_catalog() {
+    assert_only_missing("catalog").await;
 }
 
 #[tokio::test]
