@@ -49,6 +49,7 @@ use crate::commands::service::ServiceCommand;
 use crate::commands::sso::SsoCommand;
 use crate::commands::stack::StackCommand;
 use crate::commands::system::SystemCommand;
+use crate::commands::template::TemplateCommand;
 use crate::commands::trust::TrustCommand;
 use crate::commands::ui::UiFlags;
 use crate::commands::user::UserCommand;
@@ -100,6 +101,9 @@ enum Command {
     /// Manage stacks
     #[command(subcommand)]
     Stack(StackCommand),
+    /// Install applications from templates
+    #[command(subcommand)]
+    Template(TemplateCommand),
     /// Show the HTTP routes of services
     #[command(subcommand, after_help = crate::commands::route::SYNTAX)]
     Route(RouteCommand),
@@ -284,6 +288,7 @@ async fn run_with_client(command: Command, client: &Client) -> Result<()> {
         Command::PortForward(flags) => flags.run(client).await,
         Command::Inspect(flags) => flags.run(client).await,
         Command::Stack(command) => command.run(client).await,
+        Command::Template(command) => command.run(client).await,
         Command::Network(command) => command.run(client).await,
         Command::Secret(command) => command.run(client).await,
         Command::Config(command) => command.run(client).await,

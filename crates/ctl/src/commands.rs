@@ -31,6 +31,7 @@ pub mod service;
 pub mod sso;
 pub mod stack;
 pub mod system;
+pub mod template;
 pub mod trust;
 pub mod ui;
 pub mod user;

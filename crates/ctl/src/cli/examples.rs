@@ -127,6 +127,8 @@ pub const EXAMPLES: &[(&str, &[&str])] = &[
     ("stack ps", &["swarmctl stack ps shop"]),
     ("stack rollback", &["swarmctl stack rollback shop", "swarmctl stack rollback --to 3 shop"]),
     ("stack rm", &["swarmctl stack rm shop", "swarmctl stack rm --purge shop"]),
+    ("template ls", &["swarmctl template ls", "swarmctl template ls git server"]),
+    ("template install", &["swarmctl template install --host blog.example.com wordpress blog"]),
     ("network create", &["swarmctl network create --driver overlay --attachable backend"]),
     (
         "network flows",

@@ -44,6 +44,7 @@ const COMMANDS: &[&str] = &[
     "stack sync",
     "stack unfollow",
     "support-bundle",
+    "template",
     "trust",
     "ui",
     "user",

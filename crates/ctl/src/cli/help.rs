@@ -10,7 +10,7 @@ use super::examples::EXAMPLES;
 
 /// Help headings and the space-separated top-level commands under each, in display order.
 pub const GROUPS: [(&str, &str); 8] = [
-    ("Service Commands", "stack service route network secret config volume backup-target"),
+    ("Service Commands", "stack template service route network secret config volume backup-target"),
     ("Cluster Commands", "init join node cluster migrate notification plugin rebalance"),
     ("Monitoring Commands", "ui top info inspect events doctor support-bundle what-if system"),
     (

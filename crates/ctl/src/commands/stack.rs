@@ -1,10 +1,10 @@
 //! `swarmctl stack`: manages stacks. A stack is the set of services, networks, secrets and configs
 //! with its namespace label.
 
-mod change;
+pub(super) mod change;
 mod config;
 pub(super) mod convert;
-mod deploy;
+pub(super) mod deploy;
 mod diff;
 mod follow;
 mod history;
@@ -18,9 +18,9 @@ mod rm;
 mod rollback;
 mod services;
 mod snapshot;
-mod stored_variables;
+pub(super) mod stored_variables;
 mod sync;
-mod variables;
+pub(super) mod variables;
 
 use anyhow::{Result, anyhow, bail};
 use clap::Subcommand;

@@ -183,7 +183,8 @@ impl DeployFlags {
     }
 }
 
-fn convert_error(client: &Client, error: DeployError) -> anyhow::Error {
+/// Adds the remedy of `swarmctl` to an error of the pipeline.
+pub fn convert_error(client: &Client, error: DeployError) -> anyhow::Error {
     match error {
         DeployError::Call(error) => client.convert_error(error),
         DeployError::Outdated(error) => anyhow!(
