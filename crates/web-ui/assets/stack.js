@@ -198,8 +198,21 @@
     navigateWithToast(`/stack/${encodeURIComponent(form.elements.stack.value.trim())}`, message);
   };
 
+  // The response to the form of a template is the editor, or the questions that precede it.
+  const openTemplate = async (form, button) => {
+    const [text, ok] = await submit(form, button, form.getAttribute("action"));
+    if (text === undefined) return;
+    if (!ok) return showError(form, text);
+    showError(form);
+    const step = parseHtml(text);
+    if (!find("#editor", step)) return find("#consent").replaceChildren(step);
+    form.replaceWith(step);
+    updateGutters();
+    find("#edit-step [type=submit]").focus({ preventScroll: true });
+  };
+
   document.addEventListener("submit", (event) => {
-    const handler = { follow: save, variables: save, editor: preview }[event.target.id];
+    const handler = { follow: save, variables: save, template: openTemplate, editor: preview }[event.target.id];
     if (!handler) return;
     event.preventDefault();
     handler(event.target, find("[type=submit]", event.target));

@@ -3,6 +3,7 @@
 mod auth;
 pub mod authenticator;
 mod budget;
+mod catalog;
 mod change;
 mod deploy;
 mod error;
@@ -176,6 +177,7 @@ impl Server {
             .route("/task/{id}", get(view_page))
             .route("/stack/{name}", get(view_page))
             .merge(stacks::routes())
+            .merge(catalog::routes())
             .route("/usage", get(usage_page))
             .route("/live", get(live_events))
             .route("/log", get(log_events))

@@ -6,6 +6,7 @@
 //! - [`source`], [`source_diff`]: Compose files and their differences.
 //! - [`history`]: revisions and rollbacks; [`plan`]: the effect of a deployment or rollback.
 //! - [`editor`], [`draft`], [`deployer`]: editing and deploying Compose files.
+//! - [`catalog`]: the templates from which the editor can start.
 //! - [`settings`], [`variables`]: the forms for a service, and for the variables of a stack.
 //! - [`running`]: how the forms show and keep the values that differ from the files.
 //! - [`removal`]: what the removal of a stack deletes and keeps.
@@ -13,6 +14,7 @@
 //! - [`migration`]: where each stack runs during a migration from Docker Swarm.
 //! - [`form`]: the fields that the editor and the follow form submit.
 
+pub mod catalog;
 pub mod deployer;
 pub mod draft;
 pub mod editor;

@@ -114,6 +114,7 @@ fn allows_cookie_only(path: &str) -> bool {
     View::from_path(path).is_some()
         || super::objects::is_page(path)
         || super::stacks::is_page(path)
+        || super::catalog::is_page(path)
         || ["/usage", "/live", "/users"].contains(&path)
 }
 

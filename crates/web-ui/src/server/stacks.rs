@@ -75,7 +75,7 @@ fn forbidden(user: &User) -> Response {
 }
 
 /// Renders a page with a form that creates a stack.
-fn form_page(
+pub(super) fn form_page(
     server: &Server,
     user: &User,
     headers: &HeaderMap,

@@ -140,13 +140,20 @@ pub fn name_field(stack: &str, permissions: &Permissions) -> Html {
     html! {
         @if !stack.is_empty() {
             input type="hidden" name="stack" value=(stack);
-        } @else if permissions.may_change("") {
-            label {
-                "Stack name" input name="stack" required autocomplete="off" spellcheck="false";
-            }
         } @else {
-            label {
-                "Stack name"
+            (suggested_name_field("", permissions))
+        }
+    }
+}
+
+/// Renders the field for the name of a new stack. Only a user who may choose any name gets `suggestion`.
+pub fn suggested_name_field(suggestion: &str, permissions: &Permissions) -> Html {
+    html! {
+        label {
+            "Stack name"
+            @if permissions.may_change("") {
+                input name="stack" value=(suggestion) required autocomplete="off" spellcheck="false";
+            } @else {
                 select name="stack" { @for name in permissions.stacks() { option { (name) } } }
             }
         }

@@ -32,6 +32,7 @@ pub fn page(permissions: &Permissions) -> Html {
             h1 { "Applications" }
             @if permissions.may_operate() {
                 div.actions {
+                    a.button href="/templates" { "Install an application" }
                     a.button href="/stacks/follow" { "Follow a repository" }
                     a.button.primary href="/stacks/deploy" { "Deploy a stack" }
                 }
