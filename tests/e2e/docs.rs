@@ -164,6 +164,21 @@ fn run_migration_page(cluster: &Cluster) {
     page.run(cluster);
 }
 
+/// Commits the page's template to the public repository `catalog`, and runs the page.
+pub fn run_templates_page(cluster: &Cluster, git: &GitServer) {
+    let mut page = Page::open("docs/how-to/templates.md");
+    for name in ["docker-compose.yml", "template.toml"] {
+        let text = fs::read_to_string(page.file(name)).unwrap();
+        git.write(&format!("catalog/blueprints/hello/{name}"), &text);
+    }
+    git.push("catalog", "");
+
+    page.set_variable("CATALOG", &git.public_url("catalog"));
+    // Unlike the reader's server, this one has no TLS.
+    page.replace("--catalog", "--insecure --catalog");
+    page.run(cluster);
+}
+
 fn run_gitops_page(cluster: &Cluster) {
     let mut page = Page::open("docs/how-to/gitops.md");
     let git = GitServer::start(cluster, "m1");

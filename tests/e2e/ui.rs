@@ -6,6 +6,7 @@ mod pages;
 mod sign_in;
 mod sites;
 mod stacks;
+mod templates;
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;

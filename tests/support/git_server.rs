@@ -12,6 +12,7 @@ use crate::external::find_on_path;
 
 const CGI_SCRIPT: &str = include_str!("git_server.sh");
 const HTTP_PORT: u16 = 8418;
+const PUBLIC_PORT: u16 = 8419;
 const SSH_PORT: u16 = 2222;
 
 /// Serves the repositories in one directory.
@@ -36,6 +37,18 @@ impl GitServer {
         let start = format!("busybox httpd -p {HTTP_PORT} -h {dir}/www -c {dir}/httpd.conf");
         cluster.run_on_host(node, &start).ok();
         server
+    }
+
+    /// Starts a second HTTP server on the same `node`, which requires no credentials.
+    pub fn start_public(&self, cluster: &Cluster, node: &str) {
+        let start =
+            format!("busybox httpd -p {PUBLIC_PORT} -h {}/www -c /dev/null", self.dir.display());
+        cluster.run_on_host(node, &start).ok();
+    }
+
+    /// Returns the URL of a repository on the server of [`Self::start_public`].
+    pub fn public_url(&self, repository: &str) -> String {
+        format!("http://{}:{PUBLIC_PORT}/cgi-bin/git/{repository}.git", self.address)
     }
 
     /// Starts sshd on `node`, which must be the node of the HTTP server. Creates the files
