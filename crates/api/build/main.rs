@@ -52,6 +52,7 @@ fn main() -> Result<(), Box<dyn Error>> {
                 "CertificateAssignment",
                 "ChallengeAssignment",
                 "MigratedService",
+                "CloneScrub",
                 "StackVariables",
                 "StackInputs",
                 "ReplacedData",

@@ -17,6 +17,7 @@ pub const GATES: &[Gate] = &[
     crate::schedule::GATE,
     crate::sign_in::GATE,
     crate::site::GATE,
+    crate::stack_clone::GATE,
     crate::stack_inputs::GATE,
     crate::snapshots::GATE,
     crate::task_check::GATE,

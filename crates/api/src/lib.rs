@@ -24,6 +24,7 @@ pub mod sign_in;
 pub mod slot;
 pub mod snapshots;
 pub mod stack;
+pub mod stack_clone;
 pub mod stack_inputs;
 pub mod version;
 

@@ -23,6 +23,9 @@ pub use port::{ContainerPort, ContainerPorts, describe_ports, format_ports, pars
 pub const LABEL: &str = "swarm.ready-ports";
 /// Container label that names the path that is requested from a task, such as `/up`, or `none`.
 pub const PATH_LABEL: &str = "swarm.ready-path";
+/// Container label with the request that replaces those of the routes in a clone that does not serve
+/// them. Its value is a [`ReadinessRequest::url`].
+pub const URL_LABEL: &str = "swarm.ready-url";
 /// Maximum number of ports in the label.
 const MAX_LABEL_PORTS: usize = 16;
 /// Maximum length of the path in the label, in bytes.
@@ -172,6 +175,34 @@ impl ReadinessRequest {
         (100..first_error).contains(&status) && status != TLS_REQUIRED
     }
 
+    /// Returns the request as `SCHEME://HOST:PORT/PATH`. The scheme is that of the route's clients,
+    /// followed by `+tls` if the task itself expects TLS.
+    pub fn url(&self) -> String {
+        let scheme = if self.https { "https" } else { "http" };
+        let tls = if self.tls { "+tls" } else { "" };
+        format!("{scheme}{tls}://{}:{}{}", self.host, self.port, self.path)
+    }
+
+    /// Parses the result of [`Self::url`]. `named` is whether the user has named the path.
+    fn from_url(url: &str, named: bool) -> Option<Self> {
+        if url.len() > 2 * MAX_PATH_LEN || !url.bytes().all(|byte| byte.is_ascii_graphic()) {
+            return None;
+        }
+
+        let (scheme, rest) = url.split_once("://")?;
+        let (authority, path) = rest.split_at(rest.find('/')?);
+        let (host, port) = authority.rsplit_once(':')?;
+        Some(Self {
+            host: host.to_owned(),
+            port: port.parse::<u16>().ok()?.into(),
+            path: path.to_owned(),
+            https: scheme.starts_with("https"),
+            tls: scheme.ends_with("+tls"),
+            named,
+            required: named,
+        })
+    }
+
     /// Returns whether both requests have the same host and path.
     pub fn has_same_url(&self, other: &Self) -> bool {
         self.host == other.host && self.path == other.path
@@ -286,6 +317,10 @@ impl Service {
         let mut named_path = self.container_label(PATH_LABEL);
         if named_path == Some("none") {
             return Vec::new();
+        }
+
+        if let Some(url) = self.container_label(URL_LABEL).filter(|_| !self.is_routed()) {
+            return Vec::from_iter(ReadinessRequest::from_url(url, named_path.is_some()));
         }
 
         let mut requests: Vec<ReadinessRequest> = Vec::new();

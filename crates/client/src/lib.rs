@@ -110,6 +110,7 @@
 pub mod build;
 pub mod cache;
 mod call;
+pub mod clone;
 pub mod config;
 mod connection;
 pub mod deploy;

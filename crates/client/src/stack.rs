@@ -5,7 +5,7 @@
 use aws_lc_rs::digest::{SHA256, digest};
 use swarm_api::object::Stored;
 use swarm_api::stack::NAMESPACE_LABEL;
-use swarm_api::{Filters, Service, StackSpec};
+use swarm_api::{Filters, ObjectChange, Service, StackSpec};
 use swarm_rpc::simulate_change_request::Change;
 use swarm_rpc::{
     ApplyStackRequest, ListServicesRequest, RollbackStackRequest, SimulateChangeRequest,
@@ -76,6 +76,11 @@ impl StackChange {
     /// Fails if the managers would reject the change.
     pub async fn validate(self, client: &Client) -> Result<(), CallError> {
         self.dry_run(client, true).await.map(drop)
+    }
+
+    /// Returns the objects that the change would create, update or remove.
+    pub async fn changes(self, client: &Client) -> Result<Vec<ObjectChange>, CallError> {
+        Ok(self.dry_run(client, true).await?.stack.unwrap_or_default().changes)
     }
 
     async fn dry_run(

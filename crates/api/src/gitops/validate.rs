@@ -5,6 +5,7 @@ use std::time::Duration;
 use prost::Message;
 
 use super::url::{GitUrl, InvalidUrl, Scheme, is_valid_ref};
+use crate::stack_clone::{Allowance, InvalidAllowance};
 use crate::{FollowSpec, duration, name};
 
 /// Shortest time between polls.
@@ -62,6 +63,8 @@ pub enum InvalidFollow {
     Path(String),
     #[error("invalid profile {0:?}: expected a name")]
     Profile(String),
+    #[error(transparent)]
+    Allowance(#[from] InvalidAllowance),
 }
 
 impl FollowSpec {
@@ -87,6 +90,9 @@ impl FollowSpec {
         }
         for secret in self.secret_names() {
             name::validate_secret_or_config(secret).map_err(InvalidFollow::SecretName)?;
+        }
+        for text in self.rehearsal.iter().flat_map(|rehearsal| &rehearsal.allow) {
+            text.parse::<Allowance>()?;
         }
         self.validate_lists()?;
         Ok(url.scheme)

@@ -54,11 +54,13 @@ pub enum PermissionKind {
     Limits,
     /// Log drivers that make the node open a socket or a file.
     LogDrivers,
+    /// Copying the data, secrets and variables of a stack into a clone.
+    Clone,
 }
 
 impl PermissionKind {
     /// All kinds, in the order of the documentation.
-    pub const ALL: [Self; 20] = [
+    pub const ALL: [Self; 21] = [
         Self::HostAccess,
         Self::Builds,
         Self::Port,
@@ -79,6 +81,7 @@ impl PermissionKind {
         Self::Priority,
         Self::Limits,
         Self::LogDrivers,
+        Self::Clone,
     ];
 
     /// Returns the user-facing name.
@@ -104,6 +107,7 @@ impl PermissionKind {
             Self::Priority => "priority",
             Self::Limits => "limits",
             Self::LogDrivers => "log-drivers",
+            Self::Clone => "clone",
         }
     }
 
@@ -115,6 +119,7 @@ impl PermissionKind {
             Self::Network => Some("NAME or *"),
             Self::Image => Some("REPOSITORY or PREFIX*, without a tag"),
             Self::AuthTarget => Some("SERVICE"),
+            Self::Clone => Some("STACK"),
             Self::Alias
             | Self::Secret
             | Self::RouteSecret
@@ -142,7 +147,7 @@ impl PermissionKind {
             Self::Capability => return canonical_capability(value),
             Self::Network => value == ANY || name::validate_network(value).is_ok(),
             Self::Image => image_access::is_valid_pattern(value),
-            Self::AuthTarget => name::validate_service(value).is_ok(),
+            Self::AuthTarget | Self::Clone => name::validate_service(value).is_ok(),
             Self::Secret | Self::RouteSecret | Self::Config => {
                 name::validate_secret_or_config(value).is_ok()
             }

@@ -37,6 +37,11 @@ pub trait FileAccess: Debug + Send + Sync {
         false
     }
 
+    /// Returns whether a secret or config whose data is missing is left empty, instead of an error.
+    fn may_omit_data(&self) -> bool {
+        self.is_partial()
+    }
+
     /// Returns whether this is only a part of a project that may have been deployed with other
     /// files and variables. Missing secret and config data is then left empty and builds are not
     /// located, so that the caller can keep the deployed versions. An unset variable is an error,

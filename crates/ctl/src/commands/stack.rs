@@ -2,6 +2,7 @@
 //! with its namespace label.
 
 pub(super) mod change;
+mod clone;
 mod config;
 pub(super) mod convert;
 pub(super) mod deploy;
@@ -14,6 +15,7 @@ mod ls;
 mod policy;
 mod project;
 mod ps;
+mod rehearse;
 mod rm;
 mod rollback;
 mod services;
@@ -39,6 +41,8 @@ use crate::error::join_errors;
 pub enum StackCommand {
     /// Output the final Compose file, after merging and interpolation
     Config(config::ConfigFlags),
+    /// Deploy an isolated copy of a stack and its data under another name
+    Clone(Box<clone::CloneFlags>),
     /// Convert an untrusted Compose file to an encoded stack spec
     #[cfg(target_os = "linux")]
     #[command(hide = true)]
@@ -94,6 +98,7 @@ impl StackCommand {
             Self::Config(flags) => flags.run().await,
             #[cfg(target_os = "linux")]
             Self::Convert(flags) => flags.run().await,
+            Self::Clone(flags) => flags.run(client).await,
             Self::Deploy(flags) => flags.run(client).await,
             Self::Diff(flags) => flags.run(client).await,
             Self::Follow(flags) => flags.run(client).await,

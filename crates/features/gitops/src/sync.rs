@@ -7,6 +7,7 @@ use swarm_api::time::UnixTime;
 use swarm_api::trust::ViolationReason;
 use swarm_api::{Service, UpdateState};
 use swarm_client::build::BuildRestriction;
+use swarm_client::clone::{self, CloneError};
 use swarm_client::deploy::{BuildAuthor, DeployError, Pipeline, StackBuilds, check_skipped_builds};
 use swarm_client::stack::{StackChange, list_services};
 use swarm_client::{CallError, Client, call};
@@ -47,7 +48,10 @@ enum Failure {
     RegistryAuth(#[from] InvalidRegistryAuth),
     #[error("the builds did not finish within {}", swarm_api::duration::format(BUILD_TIMEOUT))]
     BuildTimeout,
-    /// A call that reads or records the status of the stack failed.
+    /// Viewers can read the reason, so it has no log lines.
+    #[error("the commit was not deployed, because its rehearsal failed: {0}")]
+    Rehearsal(String),
+    /// A call that reads or records the status of the stack, or that copies its data, failed.
     #[error(transparent)]
     Status(CallError),
 }
@@ -68,7 +72,7 @@ impl Failure {
             }
             Self::Deploy(error) => error.is_transient(),
             Self::BuildWithoutSpace(_) => true,
-            Self::BuildTimeout => false,
+            Self::BuildTimeout | Self::Rehearsal(_) => false,
             // The commit is deployed once the secret has been corrected.
             Self::RegistryAuth(_) | Self::Status(_) => true,
         }
@@ -271,9 +275,9 @@ impl Run<'_> {
 
         let mut pipeline = Pipeline::new(&self.client);
         pipeline.frontend = &logins;
-        let mut _build_slot = None;
+        let mut build_slot = None;
         if !stack.builds.is_empty() {
-            _build_slot = Some(build_slots.acquire().await);
+            build_slot = Some(build_slots.acquire().await);
             let restriction = BuildRestriction::for_stack(admin, name, &self.target.policy).await?;
             let is_trusted = self.target.follow.sign_builds;
             pipeline.builds = Some(StackBuilds {
@@ -294,6 +298,11 @@ impl Run<'_> {
 
         logins.add_to(prepared.request.spec.get_or_insert_default());
 
+        drop(build_slot);
+        if let Some(rehearsal) = spec.rehearsal.as_ref().filter(|_| step == Step::Deploy) {
+            self.rehearse(&prepared.request, &rehearsal.allow).await?;
+        }
+
         let warnings = [stack.warnings, prepared.all_warnings()].concat();
         prepared.request.sync = Some(SyncAttempt { warnings, ..self.attempt.clone() });
         if let Some(rebuild) = rebuild {
@@ -304,6 +313,31 @@ impl Run<'_> {
         let revision = StackChange::Deploy(prepared.request).commit(&self.client).await?.revision;
         tracing::info!(stack = name, commit, revision, "applied commit");
         Ok(())
+    }
+
+    /// Fails unless `request` passes a rehearsal, or changes nothing.
+    async fn rehearse(&self, request: &ApplyStackRequest, allow: &[String]) -> Result<(), Failure> {
+        if StackChange::Deploy(request.clone()).changes(&self.client).await?.is_empty() {
+            return Ok(());
+        }
+
+        let result = clone::rehearse(&self.client, request.clone(), allow.to_vec(), &|_| {}).await;
+        let report = match result {
+            Ok(report) => report,
+            // The commit has passed the dry run, so the cause is the data, such as a backup in progress.
+            Err(CloneError::Call(CallError::Rejected(status)))
+                if status.code() == Code::FailedPrecondition =>
+            {
+                return Err(Failure::Status(CallError::Rejected(status)));
+            }
+            Err(CloneError::Call(error)) => return Err(error.into()),
+            Err(CloneError::Scrub(reason)) => return Err(Failure::Rehearsal(reason)),
+        };
+
+        let (stack, commit) = (&self.target.name, &self.attempt.commit);
+        let (elapsed, jobs) = (report.start_time, &report.jobs);
+        tracing::info!(stack, commit, ?elapsed, ?jobs, "rehearsed commit");
+        report.failure.map_or(Ok(()), |reason| Err(Failure::Rehearsal(reason)))
     }
 
     async fn report(&self, outcome: SyncOutcome, error: &str) -> Result<(), CallError> {

@@ -156,7 +156,9 @@ fn find_client(view: &View, client_id: &str) -> Result<ApiClient, Status> {
 /// and has no client restrictions.
 pub fn calling_client<T>(view: &View, request: &Request<T>) -> Result<Option<ApiClient>, Status> {
     match request.extensions().get::<Caller>() {
-        Some(Caller::Client { client_id }) => Ok(Some(find_client(view, client_id)?)),
+        Some(Caller::Client { client_id }) => {
+            Ok(Some(find_client(view, client_id)?.with_clones(view.all::<Stack>())))
+        }
         _ => Ok(None),
     }
 }

@@ -135,6 +135,11 @@ impl ControlContext {
         context
     }
 
+    /// Returns the context for writes that the handler has authorized itself.
+    pub(crate) fn as_admin(&self) -> Self {
+        Self { client: None, ..self.clone() }
+    }
+
     /// Returns the check that applies the trust policy to the images that this request deploys.
     pub fn admission(&self) -> &dyn ImageAdmission {
         &*self.write_checks.admission

@@ -38,15 +38,25 @@ use self::compliance::Compliance;
 use self::host_inputs::HostInputs;
 use crate::operator::ownership::members;
 use crate::operator::{check_stack, restricted_client};
+use crate::stack::clone;
 
 /// The policy of a followed stack that has no stored one. An admin adds the ports, domains and
 /// networks, usually those of the first commit.
 static REPOSITORY_POLICY: LazyLock<StackPolicy> =
     LazyLock::new(|| StackPolicy::from_iter([Permission::from(PermissionKind::Builds)]));
 
-/// Returns the policy that an admin has stored for `stack`.
+/// Returns the policy that an admin has stored for `stack`, or else for its parent if it is a clone.
 pub fn stored<'v>(view: &'v View, stack: &str) -> Option<&'v StackPolicy> {
-    view.cluster()?.stack_policies.get(stack)
+    view.cluster()?.stack_policies.get(holder(view, stack))
+}
+
+/// Returns the stack under whose name an admin changes the policy of `stack`.
+pub(crate) fn holder<'a>(view: &'a View, stack: &'a str) -> &'a str {
+    let has_policy = view.cluster().is_some_and(|c| c.stack_policies.contains_key(stack));
+    match clone::find(view, stack) {
+        Some(state) if !has_policy && !state.parent.is_empty() => &state.parent,
+        _ => stack,
+    }
 }
 
 /// Returns the policy that applies to `stack`, or `None` if only admins may write it.
@@ -55,8 +65,8 @@ pub fn effective<'v>(view: &'v View, stack: &str) -> Option<&'v StackPolicy> {
         return Some(policy);
     }
 
-    view.by_name::<Stack>(stack)?.follow.as_ref()?;
-    Some(&*REPOSITORY_POLICY)
+    let is_followed = |name: &str| view.by_name::<Stack>(name).is_some_and(|s| s.follow.is_some());
+    (is_followed(stack) || is_followed(holder(view, stack))).then(|| &*REPOSITORY_POLICY)
 }
 
 /// Returns the effective policies by stack name.
@@ -196,6 +206,15 @@ fn stacks_with_new_policy(tx: &Transaction) -> BTreeSet<String> {
         {
             stacks.insert(stack.name().to_owned());
         }
+    }
+
+    if !stacks.is_empty() {
+        let view = tx.view();
+        let clones = view.all::<Stack>().filter(|stack| {
+            stack.clone_state.as_ref().is_some_and(|state| stacks.contains(&state.parent))
+        });
+        let names: Vec<String> = clones.map(|stack| stack.name().to_owned()).collect();
+        stacks.extend(names);
     }
     stacks
 }

@@ -8,6 +8,7 @@
 //! ```
 
 pub mod apply;
+pub mod clone;
 mod data;
 mod declaration;
 pub mod diff;

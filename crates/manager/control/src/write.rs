@@ -102,6 +102,7 @@ impl ControlContext {
         object_size::check(tx)?;
         operator::check(self.client.as_ref(), before, tx)?;
         policy::check(self.client.as_ref(), tx)?;
+        stack::clone::check::check(tx)?;
         data_safety::check(&self.acceptance, before, tx)?;
 
         for check in self.write_checks.iter() {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use swarm_access::managers::address_book::{AddressBook, AddressBookSync};
 use swarm_control::policy::transitions::PolicyTransitions;
+use swarm_control::stack::clone::expiry::CloneExpiry;
 use swarm_controller::Controllers;
 use swarm_identity::cluster_keys::KeySync;
 use swarm_identity::revoke::Revocation;
@@ -93,6 +94,7 @@ pub(crate) fn term_controllers(features: Features, problems: ProblemList) -> Ter
     Arc::new(move |term, controllers| {
         controllers.add(Monitor::new(problems.clone()));
         controllers.add(PolicyTransitions { context: features.core().context.clone() });
+        controllers.add(CloneExpiry { context: features.core().context.clone() });
         features.add_leader_controllers(term, problems.checks.clone(), controllers);
     })
 }

@@ -137,7 +137,8 @@ impl Deployer {
     ) -> Result<Converted, DraftError> {
         let services = list_services(client, draft.stack()).await?;
         let (mut files, base) = self.files(client, draft, &services).await?;
-        let request = RevealStackVariablesRequest { stack: draft.stack().to_owned() };
+        let request =
+            RevealStackVariablesRequest { stack: draft.stack().to_owned(), ..Default::default() };
         let revealed = call!(client, reveal_stack_variables, request)?;
         let stored = revealed.variables.unwrap_or_default();
 

@@ -2,7 +2,7 @@
 
 use maud::{Html, html};
 use swarm_api::gitops::DEFAULT_INTERVAL;
-use swarm_api::{FollowSpec, duration, time};
+use swarm_api::{FollowSpec, RehearsalSpec, duration, time};
 use swarm_rpc::FollowStackRequest;
 
 use super::editor::name_field;
@@ -27,6 +27,7 @@ pub fn form(stack: &str, spec: &FollowSpec, permissions: &Permissions) -> Html {
             (input("interval", "Poll interval", &interval, "For example 30s or 5m."))
             (checkbox("prune", "on", "Remove services that a commit does not define", spec.prune))
             (checkbox("repair", "on", "Repair drift automatically", spec.repair_drift))
+            (checkbox("rehearse", "on", "Deploy a commit only after a rehearsal on a clone", spec.rehearsal.is_some()))
             details open[!is_new] {
                 summary { "More options" }
                 div.fields { (more_options(spec, permissions)) }
@@ -49,6 +50,8 @@ fn more_options(spec: &FollowSpec, permissions: &Permissions) -> Html {
     let webhook_hint = "The name of the secret that signs push events. If empty, only polls.";
     let registry_hint = "For private images: the name of a secret with a Docker config.json.";
     let allow_hint = "What the stack may use, one per line, such as port=8080 or domain=shop.test.";
+    let allowances = spec.rehearsal.as_ref().map(|spec| spec.allow.join("\n")).unwrap_or_default();
+    let allowances_hint = "Exceptions to the clone's isolation, one per line, such as egress.";
     html! {
         (lines("variables", "Variables", "", variables_hint))
         (lines("profiles", "Profiles", &spec.profiles.join("\n"), "One per line."))
@@ -56,6 +59,7 @@ fn more_options(spec: &FollowSpec, permissions: &Permissions) -> Html {
         (input("webhook", "Webhook secret", &spec.webhook_secret, webhook_hint))
         (lines("known_hosts", "SSH host keys", &spec.known_hosts, "The output of ssh-keyscan."))
         (lines("ca", "CA certificates", &spec.ca_pem, "For a private CA, in PEM format."))
+        (lines("rehearse_allow", "Allowed in a rehearsal", &allowances, allowances_hint))
         (checkbox("insecure", "on", "Accept an http:// URL (--insecure)", false))
         @if permissions.is_admin() { (lines("allow", "Additional permissions", "", allow_hint)) }
     }
@@ -102,6 +106,8 @@ pub fn parse(fields: &[(String, String)]) -> Result<FollowStackRequest, FormErro
         registry_auth_secret: fields.trimmed("registry_auth").to_owned(),
         repair_drift: !fields.trimmed("repair").is_empty(),
         prune: !fields.trimmed("prune").is_empty(),
+        rehearsal: (!fields.trimmed("rehearse").is_empty())
+            .then(|| RehearsalSpec { allow: fields.lines("rehearse_allow") }),
     };
     let stack = fields.trimmed("stack").to_owned();
     let variables = Some(variable_changes(fields)?);

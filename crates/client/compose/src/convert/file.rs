@@ -138,7 +138,7 @@ impl<'a> Converter<'a> {
     /// Returns whether the data that `view` names is missing from a partial project.
     fn is_omitted(&self, source: &str, view: &View<'a>) -> bool {
         let Ok(name) = view.str() else { return false };
-        self.context.access.is_partial()
+        self.context.access.may_omit_data()
             && match source {
                 "file" => !self.context.access.exists(&self.context.resolve_path(name)),
                 "environment" => self.context.variable(name, &view.node.position).is_none(),

@@ -47,7 +47,23 @@ impl ChangeFlags {
         let (text, result) = submit(client, change, self.dry_run).await?;
         output::multiline(&text)?;
         print_warnings(&result.warnings);
+        self.wait(client, &stack, deployed_stack, &result).await
+    }
 
+    /// Prints the result of a deployment that has been committed, and waits for its services.
+    pub async fn finish(self, client: &Client, stack: &str, result: &StackResult) -> Result<()> {
+        output::multiline(&format_result(result))?;
+        print_warnings(&result.warnings);
+        self.wait(client, stack, Some(stack.to_owned()), result).await
+    }
+
+    async fn wait(
+        self,
+        client: &Client,
+        stack: &str,
+        deployed_stack: Option<String>,
+        result: &StackResult,
+    ) -> Result<()> {
         if self.dry_run || self.detach.unwrap_or(false) || result.services.is_empty() {
             return Ok(());
         }
@@ -57,7 +73,7 @@ impl ChangeFlags {
             target.deployed_stack.clone_from(&deployed_stack);
         }
         let options = self.timeout.to_wait_options(self.quiet).confirm_by_name();
-        progress::wait_for_stack(client, &stack, result.revision, targets, options).await
+        progress::wait_for_stack(client, stack, result.revision, targets, options).await
     }
 }
 

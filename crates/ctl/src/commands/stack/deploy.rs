@@ -20,6 +20,7 @@ use tokio::time::timeout;
 
 use super::change::ChangeFlags;
 use super::project::ProjectFlags;
+use super::rehearse::{self, RehearseFlags};
 use super::stored_variables::StoredVariables;
 use super::{report_warnings, validate_name};
 use crate::client::Client;
@@ -35,7 +36,7 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Values of `--resolve-image`.
 #[derive(ValueEnum, Clone, Copy, Debug)]
-enum ResolvePolicy {
+pub enum ResolvePolicy {
     /// Resolve on every deployment, and fail if the registry does not answer
     Always,
     /// Resolve only if the image in the Compose file has changed
@@ -55,6 +56,7 @@ impl From<ResolvePolicy> for ResolveImage {
 }
 
 #[derive(Args, Debug)]
+#[command(mut_arg("rehearse", |arg| arg.conflicts_with_all(["dry_run", "detach", "timeout"])))]
 pub struct DeployFlags {
     #[command(flatten)]
     project: ProjectFlags,
@@ -77,6 +79,8 @@ pub struct DeployFlags {
     change: ChangeFlags,
     #[command(flatten)]
     accept: AcceptFlag,
+    #[command(flatten)]
+    rehearse: RehearseFlags,
     /// Treat warnings about the Compose file (not about the cluster) as errors
     #[arg(long)]
     strict: bool,
@@ -129,15 +133,38 @@ impl DeployFlags {
             checked.map_err(|error| convert_error(client, error))?;
         }
 
+        let preparation = Preparation {
+            change: &self.change,
+            resolve_image: self.resolve_image.into(),
+            no_build: self.no_build,
+            with_registry_auth: self.with_registry_auth,
+            image_stack: spec.name.clone(),
+        };
         let request =
             ApplyStackRequest { spec: Some(spec), prune: self.prune, ..Default::default() };
-        let mut request = self.prepare(client, request, &builds).await?;
+        let mut request = preparation.run(client, request, &builds).await?;
         stored.store_new_values(&mut request);
-        self.change.run(client, StackChange::Deploy(request)).await
-    }
 
+        match self.rehearse.to_spec() {
+            Some(spec) => rehearse::run(client, request, spec, self.change.quiet).await,
+            None => self.change.run(client, StackChange::Deploy(request)).await,
+        }
+    }
+}
+
+/// The options that decide how the images of a deployment are prepared.
+pub struct Preparation<'a> {
+    pub change: &'a ChangeFlags,
+    pub resolve_image: ResolveImage,
+    pub no_build: bool,
+    pub with_registry_auth: bool,
+    /// The stack whose policy applies to the builds of an operator.
+    pub image_stack: String,
+}
+
+impl Preparation<'_> {
     /// Builds and pins the images, and adds the registry credentials.
-    async fn prepare(
+    pub async fn run(
         &self,
         client: &Client,
         mut request: ApplyStackRequest,
@@ -152,8 +179,7 @@ impl DeployFlags {
         let is_restricted = !services.is_empty()
             && is_operator(client).await.map_err(|error| client.convert_error(error))?;
         let author = if is_restricted {
-            let stack = request.spec.as_ref().map(|spec| spec.name.clone()).unwrap_or_default();
-            BuildAuthor::Operator { stack }
+            BuildAuthor::Operator { stack: self.image_stack.clone() }
         } else {
             BuildAuthor::Admin
         };
@@ -162,7 +188,7 @@ impl DeployFlags {
         let pipeline = Pipeline {
             client,
             frontend: &Terminal::new(output),
-            resolve_image: self.resolve_image.into(),
+            resolve_image: self.resolve_image,
             builds: (!self.no_build && !self.change.dry_run).then_some(builds),
         };
 

@@ -7,12 +7,16 @@ use clap::Args;
 use swarm_api::{FollowSpec, time};
 use swarm_rpc::FollowStackRequest;
 
+use super::rehearse::RehearseFlags;
 use super::sync::WaitFlags;
 use super::{validate_name, variables};
 use crate::client::{Client, call};
 use crate::input;
 
 #[derive(Args, Debug)]
+#[command(mut_arg("rehearse", |arg| {
+    arg.help("Deploy a commit only after it has worked on a temporary clone of the stack")
+}))]
 pub struct FollowFlags {
     /// Branch, tag or commit ID (default: the repository's default branch)
     #[arg(long = "ref", value_name = "REF")]
@@ -59,6 +63,8 @@ pub struct FollowFlags {
     #[arg(long, value_name = "PERMISSION", value_delimiter = ',')]
     allow: Vec<String>,
     #[command(flatten)]
+    rehearse: RehearseFlags,
+    #[command(flatten)]
     wait: WaitFlags,
     /// Stack name
     #[arg(value_name = "STACK")]
@@ -86,6 +92,7 @@ impl FollowFlags {
             registry_auth_secret: self.registry_auth.unwrap_or_default(),
             repair_drift: self.repair_drift,
             prune: self.prune,
+            rehearsal: self.rehearse.to_spec(),
         };
 
         // A URL with a password is not sent to the daemon.

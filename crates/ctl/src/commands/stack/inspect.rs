@@ -1,5 +1,6 @@
 //! `swarmctl stack inspect`.
 
+mod clone;
 mod follow;
 
 use anyhow::Result;
@@ -9,6 +10,7 @@ use swarm_api::ComposeFile;
 use swarm_docker_types::time::rfc3339;
 use swarm_rpc::{GetStackRequest, GetStackResponse};
 
+use self::clone::CloneDetails;
 use self::follow::FollowDetails;
 use super::revision_parser;
 use crate::client::{Client, call};
@@ -38,6 +40,8 @@ struct StackDetails {
     commit: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     follow: Option<FollowDetails>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    clone: Option<CloneDetails>,
     /// Whether the current objects differ from the latest revision.
     modified: bool,
     services: Vec<String>,
@@ -92,6 +96,7 @@ fn details(name: String, stack: GetStackResponse, number: Option<u64>) -> StackD
 
     StackDetails {
         follow: stack.follow.map(|follow| FollowDetails::new(&name, follow, stack.drifted)),
+        clone: stack.clone_state.map(CloneDetails::from),
         commit: revision.commit,
         name,
         revision: revision.number,

@@ -3,6 +3,7 @@
 use anyhow::Result;
 use clap::Args;
 use swarm_api::gitops::short_commit;
+use swarm_docker_types::time::rfc3339;
 use swarm_rpc::{ListStacksRequest, StackSummary};
 
 use crate::client::{Client, call};
@@ -10,15 +11,10 @@ use crate::natural_sort::natural_cmp;
 use crate::output::listing::{Column, ListFlags, Listing};
 use crate::output::record::Record;
 
-/// Columns if any stack follows a repository.
-const SYNC_COLUMNS: &[Column] = &[
-    ("NAME", "Name"),
-    ("SERVICES", "Services"),
-    ("DEPLOYMENT", "Result"),
-    ("SYNC", "Sync"),
-    ("COMMIT", "_Commit"),
-    ("DRIFT", "_Drift"),
-];
+/// Further columns if any stack is a clone.
+const CLONE_COLUMNS: &[Column] = &[("CLONE OF", "CloneOf"), ("EXPIRES", "ExpiresAt")];
+/// Further columns if any stack follows a repository.
+const SYNC_COLUMNS: &[Column] = &[("SYNC", "Sync"), ("COMMIT", "_Commit"), ("DRIFT", "_Drift")];
 const COLUMNS: &[Column] = &[("NAME", "Name"), ("SERVICES", "Services"), ("DEPLOYMENT", "Result")];
 
 #[derive(Args, Debug)]
@@ -38,14 +34,24 @@ impl LsFlags {
         stacks.sort_by(|a, b| natural_cmp(&a.name, &b.name));
 
         let is_any_followed = stacks.iter().any(|stack| stack.follow.is_some());
-        let columns = if is_any_followed { SYNC_COLUMNS } else { COLUMNS };
+        let is_any_clone = stacks.iter().any(|stack| stack.clone_state.is_some());
+        let columns = [
+            COLUMNS,
+            if is_any_followed { SYNC_COLUMNS } else { &[] },
+            if is_any_clone { CLONE_COLUMNS } else { &[] },
+        ]
+        .concat();
+
         let rows = stacks.into_iter().map(row).collect();
-        Listing { columns, rows, quiet_field: "Name" }.print(&self.list)
+        Listing { columns: columns.leak(), rows, quiet_field: "Name" }.print(&self.list)
     }
 }
 
 fn row(stack: StackSummary) -> Record {
-    let StackSummary { name, services, revision, follow, drifted, latest, is_removed } = stack;
+    let StackSummary { name, services, revision, follow, drifted, latest, is_removed, clone_state } =
+        stack;
+    let clone = clone_state.unwrap_or_default();
+    let expires_at = clone.expires_at.map(|time| rfc3339(Some(&time))).unwrap_or_default();
     let latest = latest.unwrap_or_default();
     let state = follow.as_ref().map_or("", |follow| follow.state().as_str());
     let status = follow.and_then(|follow| follow.status).unwrap_or_default();
@@ -67,6 +73,8 @@ fn row(stack: StackSummary) -> Record {
         .set("Commit", &status.applied_commit)
         .set("Drifted", drifted)
         .set("Error", status.problem().unwrap_or_default())
+        .set("CloneOf", clone.source())
+        .set("ExpiresAt", expires_at)
         .set("_Commit", short_commit(&status.applied_commit))
         .set("_Drift", drift)
 }

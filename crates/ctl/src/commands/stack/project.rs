@@ -27,6 +27,16 @@ pub struct ProjectFlags {
 }
 
 impl ProjectFlags {
+    /// Returns whether the user has named a Compose file.
+    pub fn has_files(&self) -> bool {
+        !self.compose_file.is_empty()
+    }
+
+    /// Returns whether one of the other flags is set.
+    pub fn has_options(&self) -> bool {
+        !self.env_file.is_empty() || !self.profile.is_empty() || self.project_directory.is_some()
+    }
+
     /// Returns options with access to local files and to the environment.
     pub async fn load_options(&self, name: Option<String>) -> Result<LoadOptions> {
         if let Some(dir) = &self.project_directory {

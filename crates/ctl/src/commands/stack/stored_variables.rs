@@ -65,11 +65,32 @@ impl StoredVariables {
             return Ok(Self::default());
         }
 
-        let revealed =
-            call!(client, reveal_stack_variables, RevealStackVariablesRequest { stack })?;
+        let revealed = call!(
+            client,
+            reveal_stack_variables,
+            RevealStackVariablesRequest { stack, ..Default::default() }
+        )?;
         let values = revealed.variables.unwrap_or_default().values;
         let generated = revealed.inputs.unwrap_or_default().generated_variables;
         Ok(Self { values, generated, is_followed: current.follow.is_some() })
+    }
+
+    /// Like [`Self::load_stack`], for the clone `name`, which starts with the values and env files of
+    /// `source`.
+    pub async fn load_clone(
+        client: &Client,
+        mut options: LoadOptions,
+        name: &str,
+        source: &str,
+    ) -> Result<(Stack, Self)> {
+        let request =
+            RevealStackVariablesRequest { stack: name.to_owned(), clone_source: source.to_owned() };
+        let revealed = crate::client::call!(client, reveal_stack_variables, request)?;
+
+        let values = revealed.variables.unwrap_or_default().values;
+        options.fallback.variables.clone_from(&values);
+        options.fallback.files = revealed.inputs.unwrap_or_default().files;
+        Ok((swarm_compose::load(&options)?, Self { values, ..Self::default() }))
     }
 
     /// Makes `request` store the other values that it has for stored variables, because the next

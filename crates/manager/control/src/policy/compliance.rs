@@ -135,7 +135,7 @@ impl<'a> Compliance<'a> {
         }
         let (permissions, uses): (Vec<Permission>, Vec<String>) =
             self.missing.into_iter().take(MAX_REPORTED).unzip();
-        Err(super::denial(self.stack, &uses.join(", "), &permissions))
+        Err(super::denial(super::holder(self.view, self.stack), &uses.join(", "), &permissions))
     }
 
     fn needs(&self, service: &Service) -> Result<Vec<Need>, ApiError> {

@@ -9,6 +9,7 @@ use swarm_api::object::Stored;
 use swarm_raft_store::Transaction;
 
 use crate::operator::ownership::stack_name;
+use crate::stack::clone;
 
 /// Rejects a newly exported name that is also exported by a service in another stack, if either
 /// service owns the name through its stack prefix. The result does not depend on creation order.
@@ -27,9 +28,10 @@ pub(super) fn check_conflicts(tx: &Transaction) -> Result<(), ApiError> {
 
         for name in other.exported_names() {
             let Some(exporters) = added.get(&name) else { continue };
-            if let Some(service) =
-                exporters.iter().find(|service| is_conflict(service, other, &name))
-            {
+            let is_real = |service: &Service| !clone::stands_in(tx.view(), service, &name);
+            let mut conflicts =
+                exporters.iter().filter(|service| is_conflict(service, other, &name));
+            if let Some(service) = conflicts.find(|service| is_real(service) && is_real(other)) {
                 return Err(ApiError::AlreadyExists(format!(
                     "service {}: the DNS name {name} is used by service {} of another stack",
                     service.name(),

@@ -2,7 +2,7 @@
 //! image policy and quotas as any other, and follows the service's managed volumes.
 
 mod expiry;
-mod spec;
+pub(crate) mod spec;
 
 use swarm_access::error::ApiError;
 use swarm_api::image_access::repository_of;

@@ -12,6 +12,7 @@ use swarm_api::object::Stored;
 use swarm_raft_store::{StoreError, View};
 use swarm_rpc::prelude::*;
 
+use super::clone::deploy::{self as clones, CloneChange};
 use super::declaration::{Declared, DeclaredStack, OmittedFiles};
 use super::file::StackFile;
 use super::replaced::{self, Successors};
@@ -50,6 +51,20 @@ async fn apply_in_phase(
     request: ApplyStackRequest,
     phase: Phase,
 ) -> Result<ApplyStackResponse, ApiError> {
+    let clone = clones::target(&context.store.view(), &request);
+    match clone {
+        Some(name) => Box::pin(clones::apply(context, name, request, phase)).await,
+        None => apply_spec(context, request, phase, None).await,
+    }
+}
+
+/// Deploys the spec of `request` as it is. `clone` is the further change of a stack that is a clone.
+pub(super) async fn apply_spec(
+    context: &ControlContext,
+    request: ApplyStackRequest,
+    phase: Phase,
+    clone: Option<&CloneChange>,
+) -> Result<ApplyStackResponse, ApiError> {
     let omitted_files =
         if request.keep_omitted_files { OmittedFiles::Keep } else { OmittedFiles::Reject };
     let stack = prepare_stack(context, request.spec, omitted_files).await?;
@@ -59,6 +74,7 @@ async fn apply_in_phase(
     let changes = request.variables.unwrap_or_default();
     let state = &request.expected_state;
     let result = commit(context, &stack.name, state, follow_effect, |writer| {
+        clone.map_or(Ok(()), |change| change.begin(writer))?;
         if let Some(attempt) = sync {
             follow::check_attempt(context, writer.tx.view(), writer.stack, attempt)?;
         }
@@ -68,6 +84,7 @@ async fn apply_in_phase(
         let inputs = admitted.transpose()?;
 
         let origin = deploy(writer, &stack, request.prune, phase)?;
+        clone.map_or(Ok(()), |change| change.finish(writer))?;
         let commit = sync.map(|attempt| attempt.commit.clone()).unwrap_or_default();
         Ok(Origin { commit, inputs, ..origin })
     })

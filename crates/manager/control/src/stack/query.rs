@@ -45,6 +45,7 @@ fn summarize(context: &ControlContext, view: &View, name: &str) -> StackSummary 
     summary.latest = stack.revisions.last().cloned();
     summary.revision = stack.latest_revision();
     summary.follow = crate::redact::follow(stack, context.client.as_ref());
+    summary.clone_state = stack.clone_state.clone();
     summary.drifted = drift::has_drifted(view, stack);
     summary.is_removed = history::is_removed(view, stack);
     summary
@@ -85,6 +86,7 @@ pub async fn get(
         follow: stored.and_then(|stored| crate::redact::follow(stored, context.client.as_ref())),
         variables: stored.map(Stack::variable_values).unwrap_or_default().into_keys().collect(),
         recorded_variables: stored.map(|s| variables::recorded_names(&view, s)).unwrap_or_default(),
+        clone_state: stored.and_then(|stored| stored.clone_state.clone()),
         drifted: stored.is_some_and(|stored| drift::has_drifted(&view, stored)),
         is_removed: stored.is_some_and(|stored| history::is_removed(&view, stored)),
         parts: parts::list(&view, stack, &StackData::find(&view, stack)),

@@ -9,9 +9,9 @@ use swarm_rpc::prelude::*;
 use swarm_rpc::stack_part::Fate;
 
 use super::data::StackData;
-use super::{parts, query};
+use super::{clone, parts, query};
 use crate::context::ControlContext;
-use crate::operator::ownership::members;
+use crate::operator::ownership::{members, stack_name};
 use crate::stack::history;
 use crate::volume::removal::Copies;
 use crate::{network, operator, secret_config, service, volume};
@@ -23,11 +23,33 @@ pub async fn remove(
 ) -> Result<RemoveStackResponse, ApiError> {
     operator::check_stack(context.client.as_ref(), &request.stack)?;
 
+    if clone::find(&context.view().await?, &request.stack).is_some() {
+        return remove_clone(&context.as_admin(), &request).await;
+    }
+
     let response = context.write_idempotent(|tx| remove_parts(context, tx, &request)).await?;
     Ok(response.unwrap_or_default())
 }
 
-fn remove_parts(
+/// Needs the rights of an admin, because those of an operator end with the state of the clone.
+async fn remove_clone(
+    context: &ControlContext,
+    request: &RemoveStackRequest,
+) -> Result<RemoveStackResponse, ApiError> {
+    let stack = request.stack.as_str();
+    let write = context.write_idempotent(|tx| {
+        if clone::find(tx.view(), stack).is_none() {
+            Err(ApiError::NotFound(format!("stack {stack} not found")))
+        } else if request.purge {
+            clone::expiry::purge(context, tx, stack)
+        } else {
+            remove_parts(context, tx, request)
+        }
+    });
+    Ok(write.await?.unwrap_or_default())
+}
+
+pub(super) fn remove_parts(
     context: &ControlContext,
     tx: &mut Transaction,
     request: &RemoveStackRequest,
@@ -60,7 +82,14 @@ fn remove_parts(
     remove_members::<Network>(tx, stack, &mut response, network::remove_one)?;
 
     if request.purge {
-        remove_volumes(context, tx, stack, &data.own_volumes)?;
+        let mut volumes = data.own_volumes.clone();
+        let mut copies = Copies::Retain;
+        // The source has the data of a clone, and no copy of that data may outlive the clone.
+        if clone::find(&before, stack).is_some() {
+            volumes.extend(before.pending_delete::<Volume>().filter(|v| stack_name(*v) == stack));
+            copies = Copies::Purge;
+        }
+        remove_volumes(context, tx, stack, &volumes, copies)?;
         for part in response.parts.iter_mut().filter(|part| part.fate() == Fate::Kept) {
             part.set_fate(Fate::Removed);
         }
@@ -75,6 +104,7 @@ fn remove_volumes(
     tx: &mut Transaction,
     stack: &str,
     volumes: &[&Volume],
+    copies: Copies,
 ) -> Result<(), ApiError> {
     let now = context.clock.now();
     for stored in volumes {
@@ -86,7 +116,7 @@ fn remove_volumes(
 
         let mut volume = Volume::clone(stored);
         volume::operation::ensure_idle(&mut volume, now)?;
-        volume::removal::remove(tx, volume, Copies::Retain, now)?;
+        volume::removal::remove(tx, volume, copies, now)?;
     }
     Ok(())
 }

@@ -5,7 +5,7 @@
 
 pub(crate) mod before_update;
 pub(super) mod restore;
-mod scope;
+pub(super) mod scope;
 pub(crate) mod take;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -103,9 +103,11 @@ pub async fn list(
             size_bytes: sizes.fold(0, u64::saturating_add),
         }
     };
-    Ok(ListStackSnapshotsResponse {
-        snapshots: all(&view, &request.stack).iter().map(describe).collect(),
-    })
+
+    // A rollback must not take the snapshot of a clone for the latest one.
+    let mut listed = all(&view, &request.stack);
+    listed.retain(|snapshot| !snapshot.record.is_for_clone() || snapshot.state() == State::Taking);
+    Ok(ListStackSnapshotsResponse { snapshots: listed.iter().map(describe).collect() })
 }
 
 /// Removes a snapshot, or cancels one that is being taken.
@@ -123,6 +125,18 @@ pub async fn remove(
     });
     write.await?;
     Ok(RemoveStackSnapshotResponse {})
+}
+
+/// Like [`discard`], for the snapshot `id` of `stack` if it still exists.
+pub(super) fn discard_by_id(
+    tx: &mut Transaction,
+    stack: &str,
+    id: &str,
+    now: UnixTime,
+) -> Result<(), ApiError> {
+    let view = tx.view().clone();
+    let snapshot = all(&view, stack).into_iter().find(|snapshot| snapshot.record.id == id);
+    snapshot.map_or(Ok(()), |snapshot| discard(tx, &snapshot, now))
 }
 
 /// Lets the copies of a snapshot expire now. A node deletes an expired copy only while the current

@@ -46,6 +46,9 @@ pub async fn reveal(
     context: &ControlContext,
     request: RevealStackVariablesRequest,
 ) -> Result<RevealStackVariablesResponse, ApiError> {
+    if !request.clone_source.is_empty() {
+        return super::clone::variables::reveal(context, request).await;
+    }
     operator::check_stack(context.client.as_ref(), &request.stack)?;
 
     let view = context.view().await?;

@@ -1,6 +1,7 @@
 //! Stack deployment: planning, atomicity, networks, adoption and removal.
 
 mod authorization;
+mod clones;
 mod data_updates;
 mod edits;
 mod generated;

@@ -59,6 +59,7 @@ fn row(listed: StackSnapshot) -> Record {
         Cause::Request => "request",
         Cause::Update => "before an update",
         Cause::Rollback => "before a rollback",
+        Cause::Clone => "for a clone",
     };
 
     Record::new()

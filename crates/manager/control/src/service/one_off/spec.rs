@@ -18,7 +18,7 @@ const TARGET_DIR: &str = "/target";
 
 /// Returns the spec of the job `name`, and a note for the user, which may be empty. `task` is the
 /// selected task of `source`, which a debugging session requires.
-pub(super) fn derive(
+pub(crate) fn derive(
     view: &View,
     source: &Service,
     task: Option<&Task>,

@@ -49,7 +49,7 @@ pub fn exchange_data(
     }
     writer.tx.create(scope::capture_services(&view, stack, &id))?;
 
-    stop_tasks(writer.tx, stack)?;
+    stop_tasks(writer.tx, stack, "stopped for a rollback of the data")?;
     Ok((snapshot.record.clone(), manifest.clone()))
 }
 
@@ -95,7 +95,7 @@ fn exchange(
 
 /// Stops the tasks at once, because a rolling update would let the replaced version use the restored
 /// data. Also forgets automatic updates, whose images the restored services would otherwise keep.
-fn stop_tasks(tx: &mut Transaction, stack: &str) -> Result<(), ApiError> {
+pub fn stop_tasks(tx: &mut Transaction, stack: &str, reason: &str) -> Result<(), ApiError> {
     let view = tx.view().clone();
     for service in members::<Service>(&view, stack) {
         if service.auto_update_status.is_some() {
@@ -105,7 +105,7 @@ fn stop_tasks(tx: &mut Transaction, stack: &str) -> Result<(), ApiError> {
         let tasks = view.tasks_by_service(service.id());
         for mut task in tasks.filter(|task| task.should_run() && !task.is_terminal()).cloned() {
             task.set_desired_state(TaskState::Shutdown);
-            "stopped for a rollback of the data".clone_into(&mut task.eviction_reason);
+            reason.clone_into(&mut task.eviction_reason);
             tx.update(task)?;
         }
     }

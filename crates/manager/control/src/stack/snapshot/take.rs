@@ -96,7 +96,7 @@ fn begin(
 }
 
 /// Returns the stack's volumes, except those that are about to be created empty.
-pub(super) fn volumes_with_data<'v>(
+pub(in crate::stack) fn volumes_with_data<'v>(
     view: &'v View,
     stack: &str,
 ) -> impl Iterator<Item = &'v Volume> {
@@ -123,7 +123,8 @@ pub(super) fn new_record(
 
 /// Fails if the stack has the maximum number of snapshots that only a user removes.
 pub(super) fn check_limit(view: &View, stack: &str) -> Result<(), ApiError> {
-    let mut lasting = all(view, stack).into_iter().filter(|s| s.record.cause() != Cause::Update);
+    let is_lasting = |cause| !matches!(cause, Cause::Update | Cause::Clone);
+    let mut lasting = all(view, stack).into_iter().filter(|s| is_lasting(s.record.cause()));
     if lasting.nth(MAX_SNAPSHOTS as usize - 1).is_none() {
         return Ok(());
     }

@@ -28,7 +28,7 @@ fn password(value: &str) -> VariableChanges {
 }
 
 async fn reveal(context: &ControlContext) -> RevealStackVariablesResponse {
-    let request = RevealStackVariablesRequest { stack: "shop".into() };
+    let request = RevealStackVariablesRequest { stack: "shop".into(), ..Default::default() };
     handlers::variables::reveal(context, request).await.unwrap()
 }
 

@@ -44,7 +44,7 @@ async fn purge(context: &ControlContext) -> Result<RemoveStackResponse, String> 
 }
 
 async fn password(context: &ControlContext) -> Option<String> {
-    let request = RevealStackVariablesRequest { stack: "shop".into() };
+    let request = RevealStackVariablesRequest { stack: "shop".into(), ..Default::default() };
     let variables = handlers::variables::reveal(context, request).await.unwrap().variables;
     variables?.values.remove("PASSWORD")
 }

@@ -12,7 +12,7 @@ async fn change(context: &ControlContext, changes: VariableChanges) -> Result<()
 }
 
 async fn revealed(context: &ControlContext) -> Result<Vec<String>, String> {
-    let request = RevealStackVariablesRequest { stack: "shop".into() };
+    let request = RevealStackVariablesRequest { stack: "shop".into(), ..Default::default() };
     let response =
         handlers::variables::reveal(context, request).await.map_err(|e| e.to_string())?;
     Ok(response.variables.unwrap_or_default().values.into_values().collect())
