@@ -151,6 +151,7 @@ fn stack_pages() {
 
     thread::scope(|scope| {
         scope.spawn(|| run("docs/how-to/undo.md", &cluster));
+        scope.spawn(|| run("docs/how-to/previews.md", &cluster));
         scope.spawn(|| run_migration_page(&cluster));
         scope.spawn(|| run_gitops_page(&cluster));
     });

@@ -1,6 +1,7 @@
 //! Managed volumes: placement, moves and backups.
 
 mod backups;
+mod clones;
 mod database;
 mod effects;
 mod moves;

@@ -15,6 +15,7 @@ use swarm_raft_store::{Transaction, View};
 use swarm_spec::volume::claim::literal_prefix;
 
 use crate::operator::ownership::{Stacks, may_have_prefix, named_volumes, stack_name};
+use crate::stack::clone;
 
 /// Maximum length of `Cluster.reserved_stacks`. Only admins can name a stack.
 const MAX_RESERVED_STACKS: usize = 4096;
@@ -33,6 +34,8 @@ pub fn reserve_names(tx: &mut Transaction) -> Result<(), ApiError> {
 
     let Some(cluster) = tx.view().cluster() else { return Ok(()) };
     stacks.retain(|stack| !cluster.reserved_stacks.contains(stack));
+    // Each rehearsal has another name, and would displace a stack that does leave data.
+    stacks.retain(|stack| !clone::find(tx.view(), stack).is_some_and(StackClone::is_rehearsal));
     if stacks.is_empty() {
         return Ok(());
     }
