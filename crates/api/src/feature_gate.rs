@@ -10,6 +10,7 @@ use crate::version::MinorVersion;
 /// The gates of this release. A test compares the schema with that of the last release, and fails
 /// for each new stored field that has neither a gate nor an exemption.
 pub const GATES: &[Gate] = &[
+    crate::backup_exclusion::GATE,
     crate::notification::GATE,
     crate::reboot::GATE,
     crate::replica_data::GATE,

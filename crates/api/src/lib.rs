@@ -31,6 +31,7 @@ pub mod version;
 // Services and containers.
 pub mod auto_update;
 pub mod autoscale;
+pub mod backup_exclusion;
 pub mod cgroup;
 pub mod constraint;
 pub mod defaults;

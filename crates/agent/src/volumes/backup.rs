@@ -105,6 +105,7 @@ async fn store(
         source: source_dir,
         rounds,
         accept_shrink: operation.spec.accept_shrink,
+        exclude: operation.spec.exclude.clone(),
         hostname: operation.volume.hostname.clone(),
         consistency: consistency.name().to_owned(),
     };

@@ -51,6 +51,8 @@ pub enum Job {
         rounds: Rounds,
         /// Whether the snapshot is regular even if it is much smaller than the previous one.
         accept_shrink: bool,
+        /// Paths to leave out, relative to `source` and without wildcards. A directory is stored empty.
+        exclude: Vec<String>,
     },
     /// Checks the repository, and deletes the drafts that backups have left. If it is damaged, fails
     /// with [`ErrorKind::Corrupt`] and deletes nothing.

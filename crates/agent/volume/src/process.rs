@@ -202,8 +202,17 @@ fn run(job: Job, control: &Control) -> Result<Vec<Snapshot>, JobError> {
         }
 
         Job::Prepare { repository } => backup::prepare(&repository).map(|()| Vec::new()),
-        Job::Backup { repository, source: _, hostname, consistency, rounds, accept_shrink } => {
-            let options = backup::CreateOptions { hostname, consistency, rounds, accept_shrink };
+        Job::Backup {
+            repository,
+            source: _,
+            hostname,
+            consistency,
+            rounds,
+            accept_shrink,
+            exclude,
+        } => {
+            let options =
+                backup::CreateOptions { hostname, consistency, rounds, accept_shrink, exclude };
             Ok(vec![backup::create(&repository, &options, control)?])
         }
         Job::Forget { repository, retention, protected, now } => {

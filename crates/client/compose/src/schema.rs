@@ -153,6 +153,10 @@ const TOP_LEVEL_KEYS: &[Key] = &[
         "a shell command that loads the dump into the restored volume, in a temporary container",
     ),
     supported_with_note(
+        "volumes.*.x-backup.exclude",
+        "files and directories that backups leave out, relative to the volume",
+    ),
+    supported_with_note(
         "volumes.*.x-backup.healthcheck",
         "whether verifications start the service on the restored data and run its health check",
     ),

@@ -108,6 +108,7 @@ impl ProcessClient {
             consistency,
             rounds: Rounds::One,
             accept_shrink: true,
+            exclude: Vec::new(),
         };
         let mut snapshots = self.run(repository, job).await?;
         snapshots.pop().map(to_backup).ok_or(RepositoryError::NoBackup)

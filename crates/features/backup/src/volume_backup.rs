@@ -170,6 +170,7 @@ pub async fn back_up(
             operation.command_scopes = user_scopes(&view, &volume, &users);
             if let Some(declared) = DeclaredPolicy::find(&view, &users, volume.name()) {
                 declared.service.name().clone_into(&mut operation.service);
+                operation.exclude.clone_from(&declared.policy.exclude);
                 if operation.before.is_empty() {
                     operation.before = declared.command(&view, &volume, &users)?;
                 }

@@ -32,6 +32,7 @@ struct Fixture {
     target: PathBuf,
     repository: Repository,
     consistency: &'static str,
+    exclude: Vec<String>,
 }
 
 impl Fixture {
@@ -55,6 +56,7 @@ impl Fixture {
                 last_backup_at: None,
             },
             consistency: "stop",
+            exclude: Vec::new(),
         }
     }
 
@@ -80,6 +82,7 @@ impl Fixture {
             consistency: self.consistency.into(),
             rounds,
             accept_shrink,
+            exclude: self.exclude.clone(),
         }
     }
 
@@ -381,4 +384,20 @@ async fn share_that_was_never_mounted_gets_no_repository() {
     let error = fixture.prepare().await.unwrap_err();
     assert!(error.message.contains("is not on a network filesystem"), "{error}");
     assert_eq!(fs::read_dir(&fixture.target).unwrap().count(), 0);
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
+async fn leaves_out_excluded_paths_but_keeps_their_directories() {
+    let mut fixture = Fixture::new();
+    fs::create_dir(fixture.source.join("cache")).unwrap();
+    for name in ["cache/.hidden", "cache.db", "app.log"] {
+        fs::write(fixture.source.join(name), random(0, 10_000)).unwrap();
+    }
+    fixture.exclude = vec!["cache".into(), "app.log".into(), "absent".into()];
+    fixture.prepare().await.unwrap();
+    assert_eq!(fixture.backup().await.unwrap().size_bytes, 10_000);
+
+    let restored = describe(&fixture.restore(None, 0).await.unwrap());
+    assert_eq!(Vec::from_iter(restored.into_keys()), ["", "cache", "cache.db"].map(PathBuf::from));
 }

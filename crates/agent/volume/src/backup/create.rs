@@ -21,6 +21,7 @@ pub struct CreateOptions {
     pub consistency: String,
     pub rounds: Rounds,
     pub accept_shrink: bool,
+    pub exclude: Vec<String>,
 }
 
 /// Creates the repository if it does not exist, and removes the locks of interrupted jobs.
@@ -47,7 +48,7 @@ pub fn create(
         |backup: &&StoredSnapshot| backup.tag(Tag::Consistency) == Some(&options.consistency);
     let parent = earlier.iter().rfind(has_same_method).map(|backup| backup.id.clone());
 
-    let mut upload = Upload::new(repository, parent, control)?;
+    let mut upload = Upload::new(repository, parent, &options.exclude, control)?;
     if options.rounds == Rounds::UntilFinalize {
         upload.run_live_rounds()?;
         control.emit(&Event::Converged);
@@ -75,7 +76,11 @@ fn tags(
 ) -> Result<Vec<String>> {
     let mut size = 0u64;
     let mut disk_usage = 0u64;
-    copy::for_each_file(Path::new(DATA_DIR), |_, stat| {
+    copy::for_each_file(Path::new(DATA_DIR), |path, stat| {
+        if options.exclude.iter().any(|excluded| path.starts_with(excluded)) {
+            return;
+        }
+
         size = size.saturating_add(stat.stx_size);
         // Holes need no space, and the links of a file share theirs.
         let allocated = stat.stx_size.min(stat.stx_blocks.saturating_mul(BLOCK_SIZE));

@@ -31,6 +31,8 @@ pub struct Upload<'a> {
     repository: &'a Repository,
     control: &'a Control,
     volume: File,
+    /// Paths to leave out, relative to the volume.
+    exclude: &'a [String],
     /// Whether the filesystem's timestamps reveal every change. If not, each round reads all files.
     has_reliable_stamps: bool,
     parent_id: Option<String>,
@@ -50,6 +52,7 @@ impl<'a> Upload<'a> {
     pub fn new(
         repository: &'a Repository,
         parent_id: Option<String>,
+        exclude: &'a [String],
         control: &'a Control,
     ) -> Result<Self> {
         let volume = File::open(DATA_DIR).map_err(other)?;
@@ -58,6 +61,7 @@ impl<'a> Upload<'a> {
             repository,
             control,
             volume,
+            exclude,
             has_reliable_stamps,
             parent_id,
             added_bytes: 0,
@@ -112,9 +116,11 @@ impl<'a> Upload<'a> {
         tags.push(Tag::Cluster.with(&self.repository.owner));
         tags.push(Tag::AddedEarlier.with(self.added_bytes));
         let tags = tags.join(",");
+        let exclusions: Vec<String> = self.exclude.iter().map(|path| exclusion(path)).collect();
 
         let mut args = vec!["backup", DATA_DIR, "--host", DRAFT_HOST, "--time", DRAFT_TIME];
         args.extend(["--tag", &tags]);
+        args.extend(exclusions.iter().map(String::as_str));
         match &self.parent_id {
             Some(id) if self.has_reliable_stamps => args.extend(["--parent", id]),
             _ => args.push("--force"),
@@ -177,6 +183,14 @@ impl<'a> Upload<'a> {
         let copy = drafts.into_iter().find(|draft| draft.original == id);
         Ok(copy.map(|draft| draft.id))
     }
+}
+
+/// Returns the option that leaves out a path. A directory stays with its owner and mode, because the
+/// restored service may not be allowed to create it.
+fn exclusion(path: &str) -> String {
+    let path = format!("{DATA_DIR}/{path}");
+    let is_directory = fs::symlink_metadata(&path).is_ok_and(|metadata| metadata.is_dir());
+    format!("--exclude={path}{}", if is_directory { "/*" } else { "" })
 }
 
 /// Returns whether a file no longer exists. Tasks keep deleting files during the backup of a dump.

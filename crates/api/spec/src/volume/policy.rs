@@ -26,6 +26,8 @@ pub const KEEP_LABEL: &str = "swarm.backup.keep";
 pub const BEFORE_LABEL: &str = "swarm.backup.before";
 /// Shell command that turns the restored files of a dump backup into usable data.
 pub const RESTORE_LABEL: &str = "swarm.backup.restore";
+/// Paths that backups leave out, one per line.
+pub const EXCLUDE_LABEL: &str = swarm_api::backup_exclusion::LABEL;
 /// `true` if verifications start the service on the restored data and run its health check.
 pub const HEALTHCHECK_LABEL: &str = "swarm.backup.healthcheck";
 /// Cron expression for verifications, or `off`.
@@ -36,13 +38,17 @@ pub const DEFAULT_VERIFY_SCHEDULE: &str = "30 4 * * 0";
 /// Maximum length of the pre-backup and restore commands, in bytes.
 pub const MAX_COMMAND_LEN: usize = 4096;
 
-const BACKUP_LABELS: [&str; 8] = [
+/// Maximum length of all excluded paths, in bytes.
+const MAX_EXCLUDE_LEN: usize = 4096;
+
+const BACKUP_LABELS: [&str; 9] = [
     TARGET_LABEL,
     SCHEDULE_LABEL,
     TIMEZONE_LABEL,
     KEEP_LABEL,
     BEFORE_LABEL,
     RESTORE_LABEL,
+    EXCLUDE_LABEL,
     VERIFY_LABEL,
     HEALTHCHECK_LABEL,
 ];
@@ -71,6 +77,8 @@ pub struct BackupPolicy {
     pub before: String,
     /// Empty if there is no command.
     pub restore: String,
+    /// Paths relative to the volume, without `.`, `..` or empty components.
+    pub exclude: Vec<String>,
     pub verify_schedule: Option<String>,
     pub check_health: bool,
 }
@@ -91,6 +99,15 @@ pub enum PolicyError {
     Retention(String),
     #[error("the pre-backup or restore command is longer than {MAX_COMMAND_LEN} bytes")]
     CommandTooLong,
+    #[error(
+        "invalid excluded path {0:?}: expected a file or directory relative to the volume, such as \
+         cache/thumbnails, without wildcards"
+    )]
+    ExcludedPath(String),
+    #[error(
+        "the excluded paths are longer than {MAX_EXCLUDE_LEN} bytes: exclude their directories"
+    )]
+    ExcludeTooLong,
     #[error("invalid label {HEALTHCHECK_LABEL}={0}: expected true or false")]
     Healthcheck(String),
     #[error("invalid label {0}: expected {0}={OFF}, without any labels {0}.*")]
@@ -150,12 +167,33 @@ pub fn backup(labels: &BTreeMap<String, String>) -> Result<Option<BackupPolicy>,
         target: get(TARGET_LABEL).filter(|name| !name.is_empty()).ok_or(PolicyError::NoTarget)?,
         timezone: get(TIMEZONE_LABEL).unwrap_or_default(),
         retention: get(KEEP_LABEL).as_deref().map(parse_retention).transpose()?,
+        exclude: parse_exclude(&get(EXCLUDE_LABEL).unwrap_or_default())?,
         verify_schedule: get(VERIFY_LABEL).or(default_verify).filter(|cron| cron != "off"),
         schedule,
         before,
         restore,
         check_health,
     }))
+}
+
+/// Parses the excluded paths. An absolute one is rejected, because it could mean a path in the
+/// container as well as one in the volume.
+fn parse_exclude(text: &str) -> Result<Vec<String>, PolicyError> {
+    if text.len() > MAX_EXCLUDE_LEN {
+        return Err(PolicyError::ExcludeTooLong);
+    }
+
+    let mut paths = Vec::new();
+    for line in text.lines() {
+        let path = line.strip_prefix("./").unwrap_or(line).trim_end_matches('/');
+        if path.contains(|c: char| c.is_control() || "*?[\\".contains(c))
+            || path.split('/').any(|name| matches!(name, "" | "." | ".."))
+        {
+            return Err(PolicyError::ExcludedPath(line.to_owned()));
+        }
+        paths.push(path.to_owned());
+    }
+    Ok(paths)
 }
 
 /// Parses a retention policy: a number of backups, or counts separated by spaces or commas, such as
@@ -196,6 +234,14 @@ mod tests {
         assert_eq!(verify(&[target, schedule]).as_deref(), Some(DEFAULT_VERIFY_SCHEDULE));
         assert_eq!(verify(&[target, schedule, (VERIFY_LABEL, "off")]), None);
         assert_eq!(verify(&[target]), None);
+    }
+
+    #[test]
+    fn excludes_only_plain_paths_below_the_root() {
+        assert_eq!(parse_exclude("./cache/\nlogs/app.log").unwrap(), ["cache", "logs/app.log"]);
+        for path in [".", "./", "/", "/var/cache", "a/../..", "a//b", "*.log", "a\\b"] {
+            assert_eq!(parse_exclude(path), Err(PolicyError::ExcludedPath(path.into())));
+        }
     }
 
     #[test]

@@ -142,6 +142,7 @@ fn parse_backup(view: &View<'_>) -> Result<Labels, Diagnostic> {
         (policy::KEEP_LABEL, view.parse_optional("keep", parse_keep)?),
         (policy::BEFORE_LABEL, view.parse_optional("before", View::string)?),
         (policy::RESTORE_LABEL, view.parse_optional("restore", View::string)?),
+        (policy::EXCLUDE_LABEL, view.parse_optional("exclude", parse_lines)?),
         (policy::HEALTHCHECK_LABEL, view.parse_optional("healthcheck", parse_flag)?),
         (policy::VERIFY_LABEL, view.parse_optional("verify", parse_verify)?),
     ];
@@ -195,6 +196,10 @@ fn parse_cron(view: &View<'_>) -> Result<String, Diagnostic> {
     Err(view.error(format!(
         "must be a cron expression with five fields, such as \"0 3 * * *\", not \"{text}\""
     )))
+}
+
+fn parse_lines(view: &View<'_>) -> Result<String, Diagnostic> {
+    Ok(view.strings()?.join("\n"))
 }
 
 fn parse_flag(view: &View<'_>) -> Result<String, Diagnostic> {

@@ -262,6 +262,7 @@ volumes:
       keep: {last: 1, hourly: 2, daily: 3, weekly: 4, monthly: 5, yearly: 6}
       before: dump
       restore: load
+      exclude: [cache, logs/app.log]
       healthcheck: true
       verify: off
     x-standby: {every: 30s, failover: auto, max-loss: 10m}

@@ -172,6 +172,7 @@ impl Planner<'_> {
         let mut result = backup_target::find(self.view, &operation.target).map(drop);
         if kind == Kind::Backup {
             declared.service.name().clone_into(&mut operation.service);
+            operation.exclude.clone_from(&declared.policy.exclude);
             operation.retention = declared.retention(volume);
             operation.command_scopes = user_scopes(self.view, volume, users);
             match declared.command(self.view, volume, users) {
