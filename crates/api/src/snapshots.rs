@@ -40,6 +40,11 @@ fn count_uses(stored: &Object) -> usize {
     }
 }
 
+/// Returns the ID of the backup operation that uploads the snapshot `id`.
+pub fn upload_id(id: &str) -> String {
+    format!("{id}upload")
+}
+
 impl Volume {
     /// Returns the copies that are part of a snapshot, oldest first.
     pub fn snapshots(&self) -> impl Iterator<Item = (&SnapshotRef, &RetainedCopy)> {
@@ -47,7 +52,7 @@ impl Volume {
         copies.filter_map(|copy| Some((copy.snapshot.as_ref()?, copy)))
     }
 
-    /// Returns the snapshot that is being taken.
+    /// Returns the snapshot that is being taken, uploaded or downloaded.
     pub fn pending_snapshot(&self) -> Option<&SnapshotRef> {
         self.operation.as_ref()?.snapshot.as_ref()
     }

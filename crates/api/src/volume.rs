@@ -364,12 +364,13 @@ impl BackupConsistency {
             Self::Dump => "dump",
             Self::Freeze => "freeze",
             Self::Stop => "stop",
+            Self::Snapshot => "snapshot",
         }
     }
 
     /// Inverse of [`Self::name`].
     pub fn from_name(name: &str) -> Self {
-        let all = [Self::Dump, Self::Freeze, Self::Stop];
+        let all = [Self::Dump, Self::Freeze, Self::Stop, Self::Snapshot];
         all.into_iter().find(|consistency| consistency.name() == name).unwrap_or(Self::Unknown)
     }
 }

@@ -128,6 +128,7 @@ pub mod operation;
 pub mod pages;
 pub mod people;
 pub mod rollout;
+pub mod snapshot;
 pub mod ssh;
 pub mod stack;
 pub mod template;

@@ -29,6 +29,7 @@ pub fn activity(operation: &VolumeOperation) -> &'static str {
         VolumeOperationKind::Verify => "verifying",
         VolumeOperationKind::Standby => "updating standby",
         VolumeOperationKind::Failover => "failing over",
+        VolumeOperationKind::Snapshot if !operation.backup_id.is_empty() => "downloading a backup",
         VolumeOperationKind::Snapshot => "taking a snapshot",
     }
 }

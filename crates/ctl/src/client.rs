@@ -213,7 +213,7 @@ fn report_retry(error: &CallError) {
             if swarm_rpc::ErrorReason::from_status(status)
                 == swarm_rpc::ErrorReason::TakingSnapshot =>
         {
-            "waiting for the snapshot of the stack; 'swarmctl volume ls' shows its progress"
+            "waiting for the copies of the volumes; 'swarmctl volume ls' shows their progress"
                 .to_owned()
         }
         _ => "waiting for swarmd to respond".to_owned(),

@@ -1,4 +1,5 @@
-//! A destructive update is undone together with its data, which is on two nodes.
+//! A destructive update is undone together with its data, which is on two nodes. The stack is then
+//! restored from a backup.
 
 use support::{Cluster, eventually, postgres};
 use tempfile::TempDir;
@@ -64,6 +65,29 @@ fn rollback_returns_the_code_and_the_data_of_one_instant() {
 
     let id = cluster.ctl("m1", &["stack", "snapshot", "ls", "-q", "shop"]).ok();
     cluster.ctl("m1", &["stack", "snapshot", "rm", "shop", &id]).ok();
+    await_only_current_copies(&cluster);
+
+    restores_the_stack_from_a_backup(&cluster);
+}
+
+fn restores_the_stack_from_a_backup(cluster: &Cluster) {
+    let target = TempDir::new_in("/var/tmp").unwrap();
+    let path = target.path().display().to_string();
+    let flags = ["--local", "--cluster-snapshots=false", "disk", &path];
+    cluster.ctl("m1", &[&["backup-target", "create"], &flags[..]].concat()).ok();
+
+    exec(cluster, "shop_web", "echo kept > /more/note");
+    cluster.ctl("m1", &["stack", "backup", "create", "shop"]).ok();
+    await_only_current_copies(cluster);
+
+    cluster.ctl("m1", &["stack", "rm", "--purge", "shop"]).ok();
+    cluster.ctl("m1", &["stack", "restore", "shop"]).ok();
+    assert_eq!(exec(cluster, "shop_web", "echo $RELEASE; busybox cat /more/note"), "next\nkept");
+    assert_eq!(sql(cluster, "SELECT count(*) FROM migrated"), "0");
+    assert_fails(cluster, "stack restore shop </dev/null", "will be set aside");
+}
+
+fn await_only_current_copies(cluster: &Cluster) {
     eventually("the nodes delete the copies", || {
         let copies = cluster.ctl("m1", &["volume", "copy", "ls", "--format", "{{.Status}}"]).ok();
         if copies.lines().eq(["current"; 3]) { Ok(()) } else { Err(copies) }

@@ -1,5 +1,5 @@
-//! Backups. The first applicable method makes the data consistent: a dump command, a clone of the
-//! paused containers' files, or stopping the tasks for a final round.
+//! Backups. The first applicable method makes the data consistent: the snapshot of a stack, a dump
+//! command, a clone of the paused containers' files, or stopping the tasks for a final round.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -35,6 +35,8 @@ const PAUSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The files to back up, and the method that has made them consistent.
 enum Source {
+    /// The volume's part of a snapshot.
+    Snapshot(PathBuf),
     /// The volume, into which a command has written a dump.
     Dump,
     /// A clone of the volume.
@@ -96,6 +98,7 @@ async fn store(
     source: Source,
 ) -> Result<Vec<String>, JobError> {
     let (consistency, source_dir, rounds) = match &source {
+        Source::Snapshot(copy) => (BackupConsistency::Snapshot, copy.clone(), Rounds::One),
         Source::Dump => (BackupConsistency::Dump, dir, Rounds::One),
         Source::Freeze(clone) => (BackupConsistency::Freeze, clone.path(), Rounds::One),
         Source::Stop => (BackupConsistency::Stop, dir, Rounds::UntilFinalize),
@@ -182,6 +185,10 @@ async fn prune_after_operation(
 
 /// Returns the first possible method for the volume in `source`, and writes the dump or the clone.
 async fn choose_source(operation: &Operation, source: &Path) -> Result<Source, JobError> {
+    if let Some(snapshot) = &operation.spec.snapshot {
+        return Ok(Source::Snapshot(operation.snapshot_data_dir(&snapshot.id).await?));
+    }
+
     // If the daemon restarted during this backup, the tasks may already be stopping. The two
     // methods that need no stop are then skipped.
     if !operation.is_finalizing() {

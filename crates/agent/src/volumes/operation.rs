@@ -228,6 +228,16 @@ impl Operation {
         store.stage(&self.new_copy_id(), &self.spec.id).await.map_err(failure)
     }
 
+    /// Returns the data directory of the copy that the operation `snapshot_id` has sealed for this one.
+    pub async fn snapshot_data_dir(&self, snapshot_id: &str) -> Result<PathBuf, JobError> {
+        let store = self.context.engine.volumes();
+        let copy = store.stage(&self.new_copy_id(), snapshot_id).await.map_err(failure)?;
+        if !copy.is_sealed {
+            return Err(failure(format!("the snapshot of volume {} is missing", self.name())));
+        }
+        Ok(copy.data_dir)
+    }
+
     pub async fn delete_new_copy(&self) -> Result<(), JobError> {
         self.context.engine.volumes().delete_staged_copy(&self.new_copy_id()).await.map_err(failure)
     }

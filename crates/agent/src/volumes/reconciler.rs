@@ -202,6 +202,9 @@ async fn execute(operation: Operation, trials: Arc<dyn Trials>) -> Option<Follow
         VolumeOperationKind::Verify => restore::verify(&operation, &*trials).await.map(|()| None),
         VolumeOperationKind::Standby => standby::receive(&operation).await.map(|()| None),
         VolumeOperationKind::Failover => standby::fail_over(&operation).await.map(|()| None),
+        VolumeOperationKind::Snapshot if !operation.spec.backup_id.is_empty() => {
+            restore::download(&operation, &*trials).await.map(|()| None)
+        }
         VolumeOperationKind::Snapshot => snapshot::run(&operation).await.map(|()| None),
     };
 

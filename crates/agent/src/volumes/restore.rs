@@ -1,5 +1,5 @@
-//! Restores of a backup: into a new generation of the volume, or into a temporary directory to
-//! verify it. In both cases, the policy's restore command loads a dump before any task sees it.
+//! Restores of a backup: into a new generation of the volume, into a snapshot, or into a temporary
+//! directory to verify it. The policy's restore command loads a dump before any task sees it.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -25,10 +25,7 @@ const TRIAL_TIMEOUT: Duration = Duration::from_secs(6 * 3600);
 pub async fn restore(operation: &Operation, trials: &dyn Trials) -> Result<(), JobError> {
     if !operation.open_new_copy().await?.is_sealed {
         operation.check_replaceable().await?;
-        // An interrupted restore cannot be resumed.
-        operation.delete_new_copy().await?;
-        restore_into(operation, trials, &operation.open_new_copy().await?.data_dir).await?;
-        operation.seal_new_copy().await?;
+        fill_new_copy(operation, trials).await?;
     }
 
     operation.check_replaceable().await?;
@@ -44,6 +41,23 @@ pub async fn restore(operation: &Operation, trials: &dyn Trials) -> Result<(), J
 
     operation.report_stage(VolumeStage::Finished);
     Ok(())
+}
+
+/// Restores into a copy that becomes part of a snapshot.
+pub async fn download(operation: &Operation, trials: &dyn Trials) -> Result<(), JobError> {
+    if !operation.open_new_copy().await?.is_sealed {
+        fill_new_copy(operation, trials).await?;
+    }
+
+    operation.report_stage(VolumeStage::Finished);
+    Ok(())
+}
+
+async fn fill_new_copy(operation: &Operation, trials: &dyn Trials) -> Result<(), JobError> {
+    // An interrupted restore cannot be resumed.
+    operation.delete_new_copy().await?;
+    restore_into(operation, trials, &operation.open_new_copy().await?.data_dir).await?;
+    operation.seal_new_copy().await
 }
 
 /// Restores into a temporary directory, which is then deleted.

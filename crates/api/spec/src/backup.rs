@@ -60,6 +60,11 @@ pub fn volume_repository(volume: &str) -> String {
     format!("{VOLUMES_DIR}/{volume}")
 }
 
+/// Returns the repository of a stack's archives, relative to the target.
+pub fn stack_repository(stack: &str) -> String {
+    format!("stacks/{stack}")
+}
+
 /// Returns the URL of a repository within a target.
 pub fn repository_url(target_url: &str, repository: &str) -> String {
     format!("{}/{repository}", target_url.trim_end_matches('/'))

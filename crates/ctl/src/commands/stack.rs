@@ -1,6 +1,7 @@
 //! `swarmctl stack`: manages stacks. A stack is the set of services, networks, secrets and configs
 //! with its namespace label.
 
+mod backup;
 pub(super) mod change;
 mod clone;
 mod config;
@@ -16,6 +17,7 @@ mod policy;
 mod project;
 mod ps;
 mod rehearse;
+mod restore;
 mod rm;
 mod rollback;
 mod services;
@@ -39,6 +41,9 @@ use crate::error::join_errors;
 #[derive(Subcommand, Debug)]
 #[command(defer = true)]
 pub enum StackCommand {
+    /// Create and list the backups of a whole stack
+    #[command(subcommand)]
+    Backup(backup::BackupCommand),
     /// Output the final Compose file, after merging and interpolation
     Config(config::ConfigFlags),
     /// Deploy an isolated copy of a stack and its data under another name
@@ -68,6 +73,8 @@ pub enum StackCommand {
     Policy(policy::PolicyCommand),
     /// List a stack's tasks
     Ps(ps::PsFlags),
+    /// Restore a stack with its data from a backup, under its own or a new name
+    Restore(Box<restore::RestoreFlags>),
     /// Resume following a repository, and deploy its latest commit
     Resume(sync::SyncFlags),
     /// Remove stacks
@@ -95,6 +102,7 @@ impl StackCommand {
     /// Runs the subcommand.
     pub async fn run(self, client: &Client) -> Result<()> {
         match self {
+            Self::Backup(command) => command.run(client).await,
             Self::Config(flags) => flags.run().await,
             #[cfg(target_os = "linux")]
             Self::Convert(flags) => flags.run().await,
@@ -108,6 +116,7 @@ impl StackCommand {
             Self::Ls(flags) => flags.run(client).await,
             Self::Policy(command) => command.run(client).await,
             Self::Ps(flags) => flags.run(client).await,
+            Self::Restore(flags) => flags.run(client).await,
             Self::Resume(flags) => flags.resume(client).await,
             Self::Rm(flags) => flags.run(client).await,
             Self::Rollback(flags) => flags.run(client).await,

@@ -16,6 +16,7 @@ use swarm_rpc::snapshot_uploads_server::SnapshotUploadsServer;
 use crate::rpc::BackupService;
 use crate::schedule::BackupScheduler;
 use crate::snapshot_upload::{AutomaticUploads, SnapshotUploader};
+use crate::stack::archives::Archives;
 use crate::target::TargetReferences;
 use crate::{BackupReader, RepositoryClient, metrics, problems};
 
@@ -24,6 +25,7 @@ pub struct Backup {
     reader: Arc<dyn BackupReader>,
     client: Arc<dyn RepositoryClient>,
     uploader: Arc<SnapshotUploader>,
+    archives: Arc<Archives>,
 }
 
 impl Backup {
@@ -34,13 +36,14 @@ impl Backup {
         client: Arc<dyn RepositoryClient>,
         snapshot_dir: PathBuf,
     ) -> Self {
+        let archives = Arc::new(Archives::new(client.clone(), snapshot_dir.clone()));
         let uploader = SnapshotUploader::new(
             env.replica.clone(),
             env.clock.clone(),
             client.clone(),
             snapshot_dir,
         );
-        Self { reader, client, uploader: Arc::new(uploader) }
+        Self { reader, client, uploader: Arc::new(uploader), archives }
     }
 }
 
@@ -63,6 +66,7 @@ impl Feature for Backup {
             context: core.context.clone(),
             reader: self.reader.clone(),
             client: self.client.clone(),
+            archives: self.archives.clone(),
         };
         services.add_forwarded(BackupsServer::new(service));
         services.add_forwarded(SnapshotUploadsServer::from_arc(self.uploader.clone()));

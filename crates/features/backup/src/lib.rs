@@ -1,5 +1,5 @@
 //! The managers' side of backups: targets, the backup, verification and restore of volumes, their
-//! schedule, and the upload of cluster snapshots.
+//! schedule, the backups of whole stacks, and the upload of cluster snapshots.
 //!
 //! Handlers and the schedule only start operations. The orchestrator advances them, and the node
 //! with the volume moves the data.
@@ -19,6 +19,7 @@ mod rpc;
 mod s3;
 mod schedule;
 mod snapshot_upload;
+mod stack;
 mod storage;
 mod target;
 #[cfg(test)]

@@ -1,5 +1,5 @@
-//! A manager's access to targets, and to the repositories of cluster snapshots through
-//! `swarmd-volume`.
+//! A manager's access to targets, and to the repositories of cluster snapshots and stacks
+//! through `swarmd-volume`.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -39,6 +39,14 @@ pub trait RepositoryClient: Send + Sync {
         repository: &'a BackupRepository,
         dir: &'a Path,
     ) -> BoxFuture<'a, Result<Backup, AccessError>>;
+
+    /// Restores the backup `id` into the empty directory `dir`.
+    fn download<'a>(
+        &'a self,
+        repository: &'a BackupRepository,
+        id: &'a str,
+        dir: &'a Path,
+    ) -> BoxFuture<'a, Result<(), AccessError>>;
 
     /// Deletes all but the latest `keep` backups, and the last one of each of the latest `keep` days.
     fn forget<'a>(
@@ -125,11 +133,8 @@ impl ProcessClient {
         let mut warnings = Vec::new();
         let result = worker.wait_with_warnings(|_, _| {}, &mut warnings).await;
         for warning in warnings {
-            tracing::warn!(
-                url = repository.url,
-                warning,
-                "problem in the cluster snapshot repository"
-            );
+            let BackupRepository { url, path, .. } = repository;
+            tracing::warn!(url, path, warning, "problem in a backup repository");
         }
         Ok(result?)
     }
@@ -166,6 +171,15 @@ impl RepositoryClient for ProcessClient {
         dir: &'a Path,
     ) -> BoxFuture<'a, Result<Backup, AccessError>> {
         Box::pin(async move { Ok(self.create(repository, dir).await?) })
+    }
+
+    fn download<'a>(
+        &'a self,
+        repository: &'a BackupRepository,
+        id: &'a str,
+        dir: &'a Path,
+    ) -> BoxFuture<'a, Result<(), AccessError>> {
+        Box::pin(async move { Ok(self.restore(repository, Some(id.to_owned()), dir).await?) })
     }
 
     fn forget<'a>(

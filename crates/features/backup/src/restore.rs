@@ -186,15 +186,25 @@ fn select_node<'v>(
     source: &str,
     requested: &str,
 ) -> Result<&'v Node, ApiError> {
+    let services = VolumeUsers::new(view).of(volume.name());
+    if requested.is_empty() {
+        return default_node(view, volume, source, &services);
+    }
+
+    let node = view.resolve::<Node>(requested)?;
+    check_node(node, volume, &services)?;
+    Ok(node)
+}
+
+/// Returns a node for the restored copy on which `services` can run.
+pub(crate) fn default_node<'v>(
+    view: &'v View,
+    volume: &Volume,
+    source: &str,
+    services: &[&Service],
+) -> Result<&'v Node, ApiError> {
     let name = volume.name();
     let users = VolumeUsers::new(view);
-    let services = users.of(name);
-
-    if !requested.is_empty() {
-        let node = view.resolve::<Node>(requested)?;
-        check_node(node, volume, &services)?;
-        return Ok(node);
-    }
 
     // Prefer the volume's own node. Next come the nodes of its companions and of the source volume,
     // because a task can run only if all of its volumes are on one node.
@@ -203,14 +213,14 @@ fn select_node<'v>(
     preferred.extend(view.by_name::<Volume>(source).map(future_node));
     for id in preferred {
         if let Some(node) = view.get::<Node>(Id::new(id))
-            && check_node(node, volume, &services).is_ok()
+            && check_node(node, volume, services).is_ok()
         {
             return Ok(node);
         }
     }
 
     let mut candidates =
-        view.all::<Node>().filter(|node| check_node(node, volume, &services).is_ok());
+        view.all::<Node>().filter(|node| check_node(node, volume, services).is_ok());
     let selected = if services.is_empty() {
         // Before a stack is deployed, its volumes have no known relation. Selecting the same node
         // for all of them keeps them usable.
@@ -262,7 +272,7 @@ fn check_not_outdated(
 }
 
 /// Returns the requested backup. `backups` must be sorted by creation.
-fn select_backup<'b>(
+pub(crate) fn select_backup<'b>(
     backups: &'b [Backup],
     request: &RestoreVolumeRequest,
 ) -> Result<&'b Backup, ApiError> {

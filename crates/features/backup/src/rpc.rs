@@ -9,12 +9,14 @@ use swarm_rpc::{UploadSnapshotRequest, UploadSnapshotResponse};
 use tonic::{Request, Response, Status};
 
 use crate::snapshot_upload::SnapshotUploader;
-use crate::{BackupReader, RepositoryClient, repository, restore, target, volume_backup};
+use crate::stack::archives::Archives;
+use crate::{BackupReader, RepositoryClient, repository, restore, stack, target, volume_backup};
 
 pub(crate) struct BackupService {
     pub context: ControlContext,
     pub reader: Arc<dyn BackupReader>,
     pub client: Arc<dyn RepositoryClient>,
+    pub archives: Arc<Archives>,
 }
 
 swarm_control::control_service! {
@@ -30,6 +32,15 @@ swarm_control::control_service! {
             to => format!("{} from {}", describe_volume(view, to), request.volume),
         };
     list_backups(ListBackupsRequest) -> ListBackupsResponse = repository::list_backups(reader);
+    backup_stack(BackupStackRequest) -> BackupStackResponse = stack::back_up(archives),
+        audit |request, _| format!("stack {}", request.stack);
+    list_stack_backups(ListStackBackupsRequest) -> ListBackupsResponse = stack::list(archives);
+    import_stack_backup(ImportStackBackupRequest) -> ImportStackBackupResponse =
+        stack::import::import(archives),
+        audit |request, _| match request.to.as_str() {
+            "" => format!("stack {}", request.stack),
+            to => format!("stack {to} from {}", request.stack),
+        };
     set_backup_target(SetBackupTargetRequest) -> SetBackupTargetResponse = target::set(client),
         audit |request, _|
             format!("backup target {}", request.target.as_ref().map_or("", |target| &target.name));

@@ -2,6 +2,7 @@
 
 mod authorization;
 mod restores;
+mod stacks;
 mod targets;
 
 use swarm_access::error::ApiError;

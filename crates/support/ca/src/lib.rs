@@ -28,7 +28,7 @@ mod token;
 mod traffic;
 mod trust;
 
-pub use backup_password::{repository_password, uploaded_snapshot_key};
+pub use backup_password::{repository_password, stack_archive_key, uploaded_snapshot_key};
 pub use caller::{Caller, identify_caller};
 pub use clients::{
     ApiTls, ClientConnection, ClientCredentials, ClientInfo, FindClient, close_gracefully,

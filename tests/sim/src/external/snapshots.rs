@@ -55,6 +55,15 @@ impl RepositoryClient for ExternalClient {
         })
     }
 
+    fn download<'a>(
+        &'a self,
+        _: &'a BackupRepository,
+        _: &'a str,
+        _: &'a Path,
+    ) -> BoxFuture<'a, Result<(), AccessError>> {
+        Box::pin(async move { Err("the simulation stores no files".into()) })
+    }
+
     fn forget<'a>(
         &'a self,
         _: &'a BackupRepository,

@@ -17,7 +17,8 @@ use crate::job::Retention;
 /// creation.
 ///
 /// Backups that are dated in the future are kept and not counted, because a node whose clock was
-/// ahead would otherwise cause the deletion of the backup that was just created.
+/// ahead would otherwise cause the deletion of the backup that was just created. So are those of
+/// a stack, whose backup needs all of its parts.
 pub fn expired(
     retention: Retention,
     backups: &[StoredSnapshot],
@@ -37,7 +38,8 @@ pub fn expired(
         (monthly, "%Y %m"),
         (yearly, "%Y"),
     ];
-    let past: Vec<&StoredSnapshot> = backups.iter().filter(|backup| backup.time <= now).collect();
+    let past: Vec<&StoredSnapshot> =
+        backups.iter().filter(|backup| backup.time <= now && !backup.is_of_stack()).collect();
     let regular = past.iter().copied().filter(|backup| is_regular(backup)).collect();
 
     let mut kept = HashSet::new();
@@ -103,6 +105,18 @@ mod tests {
         let daily = Retention { daily: 2, ..Retention::default() };
         assert!(expired_at(daily, &[1, 25, 100, 200, 300], 26).is_empty(), "the clock is ahead");
         assert_eq!(expired_at(daily, &[1, 47, 25, 49], 50), [0], "a wrong date has come");
+    }
+
+    #[test]
+    fn backup_of_a_stack_neither_expires_nor_displaces_another() {
+        let mut backups = created_at(&[1, 2, 3, 4]);
+        for index in [0, 3] {
+            backups[index].tags.push("consistency=snapshot".into());
+        }
+
+        let last = Retention { last: 1, ..Retention::default() };
+        let expired = expired(last, &backups, at_hour(5)).unwrap();
+        assert_eq!(Vec::from_iter(expired.iter().map(|backup| backup.id.as_str())), ["1"]);
     }
 
     #[test]

@@ -14,7 +14,8 @@ pub fn tag_for_new(size: u64, earlier: &[StoredSnapshot], own: &str) -> Option<S
     let own_backups = owner::own_snapshots(earlier, own);
     let earlier = if own_backups.iter().any(is_regular) { &own_backups[..] } else { earlier };
 
-    let reference = earlier.iter().rfind(|backup| is_regular(backup))?;
+    // The backup of a stack is never marked, and has no dump.
+    let reference = earlier.iter().rfind(|backup| is_regular(backup) && !backup.is_of_stack())?;
     let before = reference.summary.total_bytes_processed;
     (before >= MIN_REFERENCE_SIZE && size < before / 2).then(|| Tag::ShrunkFrom.with(before))
 }

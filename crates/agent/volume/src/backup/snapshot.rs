@@ -80,6 +80,11 @@ impl StoredSnapshot {
         self.tags.iter().find_map(|text| text.strip_prefix(tag.prefix()))
     }
 
+    /// Returns whether the backup of a stack consists of this one and those of its other volumes.
+    pub fn is_of_stack(&self) -> bool {
+        self.tag(Tag::Consistency) == Some("snapshot")
+    }
+
     pub fn number<T: FromStr>(&self, tag: Tag) -> Option<T> {
         self.tag(tag)?.parse().ok()
     }

@@ -32,6 +32,11 @@ pub struct ChangeFlags {
 }
 
 impl ChangeFlags {
+    /// Returns the options of a command that always commits its change, and waits for it.
+    pub fn waiting(timeout: TimeoutFlag) -> Self {
+        Self { dry_run: false, detach: None, timeout, quiet: false }
+    }
+
     /// Submits the change and waits for the services to converge.
     pub async fn run(self, client: &Client, change: StackChange) -> Result<()> {
         let deployed_stack = match &change {

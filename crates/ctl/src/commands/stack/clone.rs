@@ -32,19 +32,8 @@ use crate::output;
 pub struct CloneFlags {
     #[command(flatten)]
     project: ProjectFlags,
-    /// Remove the clone with its data this long after its latest deployment, such as 12h or 3d
-    #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse_with_days)]
-    ttl: Option<Duration>,
-    /// Serve the routes of the hostname OLD at NEW (repeatable; default: serve no route)
-    #[arg(long, value_name = "[OLD=]NEW", value_parser = parse_host)]
-    host: Vec<CloneHost>,
-    /// Require sign-in for all routes
-    #[arg(long, requires = "host")]
-    sign_in: bool,
-    /// Lift a part of the isolation: egress, egress=RULE, ports, schedules, backups, host-paths,
-    /// network=NAME, volume=NAME or empty=NAME (repeatable)
-    #[arg(long, value_name = "ALLOWANCE")]
-    allow: Vec<Allowance>,
+    #[command(flatten)]
+    options: CloneOptions,
     /// Run a shell command with the image and settings of a service before the clone serves its data
     #[arg(long, value_name = "SERVICE=COMMAND", value_parser = parse_scrub)]
     scrub: Option<CloneScrub>,
@@ -69,6 +58,37 @@ pub struct CloneFlags {
     name: String,
 }
 
+// Options shared by `stack clone` and `stack restore --to`.
+#[derive(Args, Debug)]
+pub struct CloneOptions {
+    /// Remove the clone with its data this long after its latest deployment, such as 12h or 3d
+    #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse_with_days)]
+    ttl: Option<Duration>,
+    /// Serve the routes of the hostname OLD at NEW (repeatable; default: serve no route)
+    #[arg(long, value_name = "[OLD=]NEW", value_parser = parse_host)]
+    host: Vec<CloneHost>,
+    /// Require sign-in for all routes
+    #[arg(long, requires = "host")]
+    sign_in: bool,
+    /// Lift a part of the isolation: egress, egress=RULE, ports, schedules, backups, host-paths,
+    /// network=NAME, volume=NAME or empty=NAME (repeatable)
+    #[arg(long, value_name = "ALLOWANCE")]
+    allow: Vec<Allowance>,
+}
+
+impl CloneOptions {
+    /// Returns a spec without a source.
+    pub fn to_spec(&self) -> CloneSpec {
+        CloneSpec {
+            lifetime: self.ttl.map(time::to_proto),
+            allow: self.allow.iter().map(Allowance::to_string).collect(),
+            hosts: self.host.clone(),
+            sign_in: self.sign_in,
+            ..CloneSpec::default()
+        }
+    }
+}
+
 impl CloneFlags {
     /// Deploys the clone, and waits for its services.
     pub async fn run(self, client: &Client) -> Result<()> {
@@ -76,15 +96,8 @@ impl CloneFlags {
         validate_name(&self.source)?;
         validate_name(&self.name)?;
 
-        let spec = CloneSpec {
-            source: self.source.clone(),
-            lifetime: self.ttl.map(time::to_proto),
-            allow: self.allow.iter().map(Allowance::to_string).collect(),
-            hosts: self.host.clone(),
-            sign_in: self.sign_in,
-            scrub: self.scrub.clone(),
-            is_rehearsal: false,
-        };
+        let (source, scrub) = (self.source.clone(), self.scrub.clone());
+        let spec = CloneSpec { source, scrub, ..self.options.to_spec() };
         let clone_request = Some(CloneRequest { name: self.name.clone(), spec: Some(spec) });
         let mut request = ApplyStackRequest { clone_request, ..Default::default() };
         if self.project.has_files() {

@@ -77,6 +77,15 @@ impl RepositoryClient for Storage {
         panic!("a check must not write to the target")
     }
 
+    fn download<'a>(
+        &'a self,
+        _: &'a BackupRepository,
+        _: &'a str,
+        _: &'a Path,
+    ) -> BoxFuture<'a, Result<(), AccessError>> {
+        Box::pin(async move { Err("the storage has no files".into()) })
+    }
+
     fn forget<'a>(
         &'a self,
         _: &'a BackupRepository,

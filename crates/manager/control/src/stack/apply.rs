@@ -293,7 +293,24 @@ fn restore_snapshot(
     for service in &mut writer.services {
         service.action.get_or_insert(ChangeAction::Updated.into());
     }
+    if snapshot.cause() == snapshot_ref::Cause::Restore {
+        // The revision of a backup can be that of another stack or cluster.
+        let action = "restore of a backup".to_owned();
+        return Ok(Origin { action, restored: 0, commit: String::new(), ..origin });
+    }
     Ok(Origin { action: format!("{} with data", origin.action), ..origin })
+}
+
+/// Fails if a rollback of `stack` to `manifest` is rejected. `dry_run` must be a simulation.
+pub(super) async fn check_restorable(
+    dry_run: &ControlContext,
+    stack: &str,
+    manifest: &StackManifest,
+) -> Result<(), ApiError> {
+    let dry_run = dry_run.for_rollback();
+    let request = RollbackStackRequest::default();
+    let write = |writer: &mut StackWriter<'_>| restore(writer, &request, 0, manifest);
+    commit(&dry_run, stack, "", None, write).await.map(drop)
 }
 
 /// Restores `manifest`, which is from the time of revision `number`. Replaced secrets and the

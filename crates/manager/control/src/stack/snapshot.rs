@@ -4,9 +4,11 @@
 //! The copies are the only record of a snapshot, so the two cannot disagree.
 
 pub(crate) mod before_update;
+pub mod export;
+pub mod import;
 pub(super) mod restore;
 pub(super) mod scope;
-pub(crate) mod take;
+pub mod take;
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -7,12 +7,15 @@ use swarm_identity::backup_target;
 use swarm_raft_store::View;
 use swarm_spec::backup;
 
-/// Returns the assignment for one of the volume's nodes. Only the node that performs a backup,
-/// restore or verification receives the repository.
+/// Returns the assignment for one of the volume's nodes. Only the node that uploads or
+/// downloads a backup receives the repository.
 pub(crate) fn assignment(view: &View, volume: &Volume, node_id: &Id<Node>) -> VolumeAssignment {
     let operation = volume.operation.as_ref().filter(|operation| operation.node_id() == node_id);
     let repository = operation.and_then(|operation| {
         let name = match operation.kind() {
+            VolumeOperationKind::Snapshot if !operation.backup_id.is_empty() => {
+                operation.source_volume.as_str()
+            }
             VolumeOperationKind::Move
             | VolumeOperationKind::Standby
             | VolumeOperationKind::Failover

@@ -229,16 +229,21 @@ fn retire_sealed_copies(pass: &Pass<'_>, volume: &mut Volume, sealed: &[&CopyRef
         {
             let retained = RetainedCopy::new(copy.node_id.clone(), copy.generation, pass.now);
             let expired = volume.history.iter().any(|operation| {
-                matches!(
-                    operation.kind(),
-                    VolumeOperationKind::Move
-                        | VolumeOperationKind::Restore
-                        | VolumeOperationKind::Snapshot
-                ) && operation.generation == copy.generation
-                    && operation.phase() != VolumePhase::Succeeded
+                operation.generation == copy.generation && has_abandoned_copy(operation)
             });
             volume.retained.push(RetainedCopy { expired, ..retained });
         }
+    }
+}
+
+/// Returns whether the ended operation has no further use for the copy of its generation.
+fn has_abandoned_copy(operation: &VolumeOperation) -> bool {
+    use VolumeOperationKind as Kind;
+
+    match operation.kind() {
+        Kind::Move | Kind::Restore | Kind::Snapshot => operation.phase() != VolumePhase::Succeeded,
+        Kind::Backup => operation.snapshot.is_some(),
+        Kind::Verify | Kind::Standby | Kind::Failover => false,
     }
 }
 

@@ -205,10 +205,13 @@ impl Operation {
             return Some(Step::Succeed);
         }
 
-        let node_id = self.state.node_id();
-        if let Some(failure) = node_loss(pass.node(node_id), hostname(pass, node_id)) {
-            return Some(Step::Fail(failure));
+        // The backup of a stack can have several nodes.
+        for node_id in self.states().map(VolumeOperation::node_id) {
+            if let Some(failure) = node_loss(pass.node(node_id), hostname(pass, node_id)) {
+                return Some(Step::Fail(failure));
+            }
         }
+        let node_id = self.state.node_id();
         // A restore resolves a conflict. Any other operation might spread the wrong data.
         if kind != Kind::Restore
             && let Some(volume) = self.volumes.iter().find(|volume| !volume.conflicts.is_empty())

@@ -121,6 +121,15 @@ impl RepositoryClient for Offline {
         Box::pin(async move { fail() })
     }
 
+    fn download<'a>(
+        &'a self,
+        _: &'a BackupRepository,
+        _: &'a str,
+        _: &'a Path,
+    ) -> BoxFuture<'a, Outcome<()>> {
+        Box::pin(async move { fail() })
+    }
+
     fn forget<'a>(&'a self, _: &'a BackupRepository, _: u32) -> BoxFuture<'a, Outcome<()>> {
         Box::pin(async move { fail() })
     }

@@ -6,10 +6,9 @@ use anyhow::Result;
 use clap::Args;
 use swarm_api::id::short;
 use swarm_api::size::format_decimal;
-use swarm_api::snapshot_ref::Cause;
+use swarm_client::snapshot::{cause_name, state_name};
 use swarm_docker_types::display::format_ago;
 use swarm_docker_types::time::rfc3339;
-use swarm_rpc::stack_snapshot::State;
 use swarm_rpc::{ListStackSnapshotsRequest, StackSnapshot};
 
 use crate::client::{Client, call};
@@ -49,25 +48,15 @@ pub async fn fetch(client: &Client, stack: &str) -> Result<Vec<StackSnapshot>> {
 }
 
 fn row(listed: StackSnapshot) -> Record {
-    let status = match listed.state() {
-        State::Complete => "complete",
-        State::Taking => "being taken",
-        State::Incomplete => "incomplete",
-    };
+    let status = state_name(listed.state());
     let snapshot = listed.snapshot.unwrap_or_default();
-    let cause = match snapshot.cause() {
-        Cause::Request => "request",
-        Cause::Update => "before an update",
-        Cause::Rollback => "before a rollback",
-        Cause::Clone => "for a clone",
-    };
 
     Record::new()
         .set("ID", short(&snapshot.id))
         .set("Revision", snapshot.revision)
         .set("Created", format_ago(snapshot.captured_at.as_ref(), SystemTime::now()))
         .set("CreatedAt", rfc3339(snapshot.captured_at.as_ref()))
-        .set("Cause", cause)
+        .set("Cause", cause_name(snapshot.cause()))
         .set("Size", format_decimal(listed.size_bytes))
         .set("SizeBytes", listed.size_bytes)
         .set("Status", status)

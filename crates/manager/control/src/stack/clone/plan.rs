@@ -88,7 +88,7 @@ pub fn for_update(
 }
 
 /// Returns `state` with the canonical form of `spec`, and with a lifetime that starts `now`.
-fn with_spec(
+pub(super) fn with_spec(
     state: StackClone,
     mut spec: CloneSpec,
     now: UnixTime,

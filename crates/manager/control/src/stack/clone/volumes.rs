@@ -115,7 +115,7 @@ fn new_volume(
 }
 
 /// Returns 64 hexadecimal digits, like the name that a node would choose.
-fn anonymous_name(volume_id: &str) -> String {
+pub(super) fn anonymous_name(volume_id: &str) -> String {
     let part = |index: u8| format!("{:016x}", id::stable_hash(&format!("{index} {volume_id}")));
     (0..4).map(part).collect()
 }

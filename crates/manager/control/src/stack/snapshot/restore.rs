@@ -9,6 +9,7 @@ use swarm_api::id::short;
 use swarm_api::object::Stored;
 use swarm_api::snapshot_ref::Cause;
 use swarm_api::time::UnixTime;
+use swarm_orchestrator::volume::remedy::may_still_serve;
 use swarm_raft_store::{Transaction, View};
 use swarm_rpc::prelude::*;
 use swarm_rpc::stack_snapshot::State;
@@ -42,30 +43,45 @@ pub fn exchange_data(
 
     let now = context.clock.now();
     let id = writer.new_id();
-    let replaced = take::new_record(&view, stack, &id, Cause::Rollback, snapshot.parts.len());
+    let is_backup = snapshot.record.cause() == Cause::Restore;
+    let has_data = |volume: &Volume| !is_backup || operation::has_available_data(&view, volume);
+    let count = snapshot.parts.iter().filter(|(volume, _)| has_data(volume)).count();
+    let replaced = take::new_record(&view, stack, &id, Cause::Rollback, count);
     let replaced = SnapshotRef { captured_at: Some(now.into()), ..replaced };
     for (volume, copy) in snapshot.parts.iter().filter_map(|(v, copy)| Some((*v, (*copy)?))) {
-        writer.tx.update(exchange(&view, volume, copy, &replaced, now)?)?;
+        let replaced = has_data(volume).then_some(&replaced);
+        writer.tx.update(exchange(&view, volume, copy, replaced, now)?)?;
     }
-    writer.tx.create(scope::capture_services(&view, stack, &id))?;
+    if count > 0 {
+        writer.tx.create(scope::capture_services(&view, stack, &id))?;
+    }
 
     stop_tasks(writer.tx, stack, "stopped for a rollback of the data")?;
     Ok((snapshot.record.clone(), manifest.clone()))
 }
 
-/// Returns the volume with `copy` as its current one.
+/// Returns the volume with `copy` as its current one. `replaced` is the snapshot that gets the current
+/// copy, or `None` if a backup replaces data that is lost or has never existed.
 fn exchange(
     view: &View,
     volume: &Volume,
     copy: &RetainedCopy,
-    replaced: &SnapshotRef,
+    replaced: Option<&SnapshotRef>,
     now: UnixTime,
 ) -> Result<Volume, ApiError> {
     let name = volume.name();
-    operation::copy_node(view, volume)?;
-    if volume.condition() != VolumeCondition::Present {
+    if replaced.is_some() {
+        operation::copy_node(view, volume)?;
+        if volume.condition() != VolumeCondition::Present {
+            return Err(ApiError::Conflict(format!(
+                "the data of volume {name} is not active yet: try again"
+            )));
+        }
+    } else if may_still_serve(view, volume) {
         return Err(ApiError::Conflict(format!(
-            "the data of volume {name} is not active yet: try again"
+            "node {} is down, but its task may still be serving clients from volume {name}: start \
+             the node's daemon, or turn the host off and remove the node",
+            volume.hostname
         )));
     }
     let Some(node) = view.get::<Node>(copy.node_id()).filter(|node| node.is_ready()) else {
@@ -79,9 +95,15 @@ fn exchange(
     new.retire_all_copies(now);
     for retired in &mut new.retained {
         if retired.node_id == volume.node_id && retired.generation == volume.generation {
-            retired.snapshot = Some(replaced.clone());
-            retired.captured_at = replaced.captured_at;
+            retired.snapshot = replaced.cloned();
+            retired.captured_at = replaced.and_then(|replaced| replaced.captured_at);
+            // The node may return with writes that the backup lacks.
+            retired.is_kept = replaced.is_none();
         }
+    }
+
+    if copy.snapshot.as_ref().is_some_and(|snapshot| snapshot.cause() == Cause::Restore) {
+        new.first_restored_at.get_or_insert(now.into());
     }
 
     let source = CopyRef {

@@ -32,7 +32,7 @@ pub async fn create(
 }
 
 /// Returns the ID of the snapshot that the request takes. It is stable across retries.
-pub(super) fn new_id(context: &ControlContext) -> String {
+pub fn new_id(context: &ControlContext) -> String {
     context.nth_new_id(ID_INDEX)
 }
 
@@ -46,17 +46,21 @@ pub fn take<'a>(
     Box::pin(async move {
         let id = new_id(context);
         context.write(|tx| begin(context, tx, stack, &id, cause)).await?;
-
-        // A caller without a request ID, such as a controller, cannot continue in a retry.
-        let limit = if context.idempotency_key.is_some() { ATTEMPT_TIME } else { MAX_DURATION };
-        let Ok(result) = timeout(limit, wait(context, stack, &id)).await else {
-            return Err(ApiError::TakingSnapshot(stack.to_owned()));
-        };
-        result.map(|()| id)
+        await_end(context, stack, &id).await?;
+        Ok(id)
     })
 }
 
-fn begin(
+/// Waits until the operation `id` on the stack's volumes has succeeded. Fails with
+/// [`ApiError::TakingSnapshot`] if the client has to continue the wait in another attempt.
+pub async fn await_end(context: &ControlContext, stack: &str, id: &str) -> Result<(), ApiError> {
+    // A caller without a request ID, such as a controller, cannot continue in a retry.
+    let limit = if context.idempotency_key.is_some() { ATTEMPT_TIME } else { MAX_DURATION };
+    let ended = timeout(limit, wait(context, stack, id)).await;
+    ended.unwrap_or_else(|_| Err(ApiError::TakingSnapshot(stack.to_owned())))
+}
+
+pub(super) fn begin(
     context: &ControlContext,
     tx: &mut Transaction,
     stack: &str,
@@ -133,7 +137,8 @@ pub(super) fn check_limit(view: &View, stack: &str) -> Result<(), ApiError> {
     )))
 }
 
-fn find_operation<'v>(view: &'v View, stack: &str, id: &str) -> Option<&'v VolumeOperation> {
+/// Returns the operation `id` on the stack's volumes, whether it is in progress or has ended.
+pub fn find_operation<'v>(view: &'v View, stack: &str, id: &str) -> Option<&'v VolumeOperation> {
     volumes_of(view, stack).find_map(|volume| volume.find_operation(id))
 }
 
@@ -147,8 +152,14 @@ async fn wait(context: &ControlContext, stack: &str, id: &str) -> Result<(), Api
             Some(VolumePhase::Preparing | VolumePhase::Finalizing) => {}
             Some(VolumePhase::Failed | VolumePhase::Canceled) | None => {
                 let error = state.map_or("its volumes were removed", |state| &state.error);
+                let noun =
+                    match state.and_then(|state| state.snapshot.as_ref()).map(SnapshotRef::cause) {
+                        Some(Cause::Backup) => "backup",
+                        Some(Cause::Restore) => "restore",
+                        _ => "snapshot",
+                    };
                 return Err(ApiError::Conflict(format!(
-                    "the snapshot of stack {stack} failed, so nothing was changed: {error}"
+                    "the {noun} of stack {stack} failed, so nothing was changed: {error}"
                 )));
             }
         }

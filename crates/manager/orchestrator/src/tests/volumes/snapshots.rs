@@ -1,6 +1,7 @@
 //! The capture of several volumes at one instant.
 
 use swarm_api::SnapshotRef;
+use swarm_api::snapshot_ref::Cause;
 use swarm_api::snapshots::CAPTURE_TIMEOUT;
 use swarm_api::volume::RETENTION_PERIOD;
 
@@ -88,5 +89,40 @@ fn failure_of_one_volume_leaves_no_copy_of_any() {
 
         assert_eq!(VOLUMES.map(|name| world.phase(name)), [VolumePhase::Failed; 2]);
         assert_eq!(copies(&world), [0; 2]);
+    }
+}
+
+fn edit_snapshot(world: &World, change: impl Fn(&mut SnapshotRef) + Sync) {
+    for name in VOLUMES {
+        world.edit_volume(name, |volume| {
+            change(volume.operation.as_mut().unwrap().snapshot.as_mut().unwrap());
+        });
+    }
+}
+
+#[test]
+fn snapshot_fails_if_the_stack_has_another_revision_before_the_capture() {
+    let mut world = world_in_snapshot();
+    edit_snapshot(&world, |snapshot| snapshot.revision = 7);
+
+    report(&mut world, &VOLUMES, VolumeStage::AwaitingStop);
+
+    assert_eq!(VOLUMES.map(|name| world.phase(name)), [VolumePhase::Failed; 2]);
+}
+
+#[test]
+fn upload_follows_the_capture_and_fails_with_any_of_its_nodes() {
+    for lost in ["a", "b"] {
+        let mut world = world_in_snapshot();
+        edit_snapshot(&world, |snapshot| snapshot.set_cause(Cause::Backup));
+        report(&mut world, &VOLUMES, VolumeStage::AwaitingStop);
+        report(&mut world, &VOLUMES, VolumeStage::Finished);
+        let kinds = VOLUMES.map(|name| world.volume(name).operation.unwrap().kind());
+        assert_eq!((kinds, copies(&world)), ([Kind::Backup; 2], [0; 2]));
+
+        world.set_node_state(lost, NodeState::NodeDown);
+        world.run_passes();
+
+        assert_eq!(VOLUMES.map(|name| world.phase(name)), [VolumePhase::Failed; 2]);
     }
 }
