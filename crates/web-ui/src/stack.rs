@@ -9,12 +9,14 @@
 //! - [`catalog`]: the templates from which the editor can start.
 //! - [`settings`], [`variables`]: the forms for a service, and for the variables of a stack.
 //! - [`running`]: how the forms show and keep the values that differ from the files.
+//! - [`copy_progress`]: the progress of a snapshot.
 //! - [`removal`]: what the removal of a stack deletes and keeps.
 //! - [`git`], [`follow`]: the status and the settings of a followed repository.
 //! - [`migration`]: where each stack runs during a migration from Docker Swarm.
 //! - [`form`]: the fields that the editor and the follow form submit.
 
 pub mod catalog;
+pub mod copy_progress;
 pub mod deployer;
 pub mod draft;
 pub mod editor;
@@ -48,6 +50,7 @@ const TABS: &[(&str, &str)] = &[
     ("", "Overview"),
     ("/logs", "Logs"),
     ("/volumes", "Volumes"),
+    ("/snapshots", "Snapshots"),
     ("/history", "History"),
     ("/variables", "Variables"),
     ("/source", "Source"),

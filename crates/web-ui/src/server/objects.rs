@@ -24,6 +24,7 @@ mod registry;
 mod route;
 mod search;
 mod service;
+mod snapshot;
 mod table;
 mod trust;
 mod user;
@@ -60,6 +61,7 @@ fn panels() -> Router<Server> {
         .route("/panel/volumes/stack/{name}", get(volume::of_stack))
         .route("/panel/backups", get(backup::overview))
         .route("/panel/backups/volume/{name}", get(backup::list))
+        .route("/panel/snapshots/{name}", get(snapshot::list))
         .route("/panel/secrets", get(file::list::<Secrets>))
         .route("/panel/secret/{name}", get(file::details::<Secrets>))
         .route("/panel/configs", get(file::list::<Configs>))
@@ -102,6 +104,9 @@ fn actions() -> Router<Server> {
         .route("/backups/targets/create", post(backup_target::create))
         .route("/backups/targets/update", post(backup_target::update))
         .route("/backups/targets/remove", post(backup_target::remove))
+        .route("/snapshots/create", post(snapshot::create))
+        .route("/snapshots/remove", post(snapshot::remove))
+        .route("/snapshots/rollback", post(snapshot::roll_back))
         .route("/secrets/create", post(file::action::create::<Secrets>))
         .route("/secrets/update", post(file::action::update::<Secrets>))
         .route("/secrets/remove", post(file::action::remove::<Secrets>))

@@ -42,6 +42,7 @@ pub fn routes() -> Router<Server> {
         .route("/stacks/follow", get(follow_page).post(follow_repository))
         .route("/stack/{name}/logs", get(logs_page))
         .route("/stack/{name}/volumes", get(volumes_page))
+        .route("/stack/{name}/snapshots", get(snapshots_page))
         .route("/stack/{name}/{section}", get(section_page).post(run_action))
         .route("/panel/stacks", get(list_panel))
         .route("/panel/migration", get(migration_panel))
@@ -126,6 +127,20 @@ async fn volumes_page(
     let main = html! {
         (stack::header(&name, "/volumes"))
         div.object-panel data-load={ "/panel/volumes/stack/" (name) } data-interval="2" {}
+    };
+    Ok(server.render_page(layout, &user, &headers, &main))
+}
+
+async fn snapshots_page(
+    State(server): State<Server>,
+    Extension(user): Extension<User>,
+    Path(name): Path<String>,
+    headers: HeaderMap,
+) -> Result<Response, HttpError> {
+    let layout = tab_layout(&name, &["objects.js"])?;
+    let main = html! {
+        (stack::header(&name, "/snapshots"))
+        div.object-panel data-load={ "/panel/snapshots/" (name) } data-interval="2" {}
     };
     Ok(server.render_page(layout, &user, &headers, &main))
 }

@@ -121,7 +121,8 @@ pub async fn rollback(client: &Client, name: &str, number: u64) -> Result<Html, 
     Ok(html! {
         h2 { "Roll back to revision " (number) }
         p.hint {
-            "Services that were added later are removed. The contents of volumes are not restored."
+            "Services that were added later are removed. The contents of volumes are not restored: \
+             for that, roll back to a " a href={ "/stack/" (name) "/snapshots" } { "snapshot" } "."
             @if is_followed { " Following the repository is suspended until you resume it." }
         }
         (plan::render(&response, &diff))

@@ -4,7 +4,7 @@ use maud::{Html, html};
 use swarm_api::{Service, StackRevision};
 use swarm_rpc::GetStackResponse;
 
-use super::{Section, git, latest_revision, removal};
+use super::{Section, copy_progress, git, latest_revision, removal};
 use crate::cluster::stack_health::{Health, StackHealth};
 use crate::cluster::{ClusterState, stack_name};
 use crate::permissions::Permissions;
@@ -64,6 +64,7 @@ pub fn status(
                 (removal::button(name, stack))
             }
         }
+        (copy_progress::render(cluster.volumes.values(), name))
     }
 }
 
