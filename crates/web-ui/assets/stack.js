@@ -1,5 +1,5 @@
 "use strict";
-// The Compose editor, and the forms for settings, variables and following a repository. The forms may be loaded as panels, so events are delegated.
+// The Compose editor, and the forms for settings, variables, clones and following a repository. The forms may be loaded as panels, so events are delegated.
 {
   const showError = (form, ...content) => {
     const alert = find("[role=alert]", form);
@@ -18,10 +18,11 @@
     return response;
   };
 
-  // Submits a form that has no preview, and opens its tab of the stack.
+  // Submits a form that has no preview, and opens its tab of the stack, or else the overview.
   const save = async (form, button) => {
     const [message, ok] = await submit(form, button, form.getAttribute("action"));
-    if (ok) navigateWithToast(`/stack/${encodeURIComponent(form.elements.stack.value.trim())}/${form.dataset.tab}`, message);
+    const path = [encodeURIComponent(form.elements.stack.value.trim()), form.dataset.tab].filter(Boolean).join("/");
+    if (ok) navigateWithToast(`/stack/${path}`, message);
     else if (message) showError(form, message);
   };
 
@@ -183,7 +184,9 @@
     if (!ok) return showEditorErrors(form, text);
     find("#preview").replaceChildren(parseHtml(text));
     // The preview contains the token that the server requires for the deployment.
-    find("#deploy-button").hidden = !find("#preview [name=preview]");
+    for (const action of findAll("#deploy-button, #rehearse-button")) action.hidden = !find("#preview [name=preview]");
+    // The report of a rehearsal applies only to the files that it has run.
+    find("#rehearsal")?.setAttribute("hidden", "");
     showStep(true);
   };
 
@@ -211,8 +214,28 @@
     find("#edit-step [type=submit]").focus({ preventScroll: true });
   };
 
+  const rehearse = async (form, button) => {
+    if (button.ariaBusy) return;
+    const [report, copies] = find("#rehearsal").children;
+    const show = (text, style) => {
+      report.textContent = text;
+      report.className = `notice ${style}`;
+      report.scrollIntoView({ block: "nearest" });
+    };
+    find("#rehearsal").hidden = false;
+    show("Copying the data, and starting this version on a temporary clone. Keep this page open.", "");
+
+    copies.dataset.load = `/panel/progress/${encodeURIComponent(form.elements.stack.value.trim())}`;
+    const timer = setInterval(loadPanel, 1000, copies);
+    const [text, ok] = await submit(form, button, "/stacks/rehearse");
+    clearInterval(timer);
+    delete copies.dataset.load;
+    copies.replaceChildren();
+    show(text, ok ? "" : "danger");
+  };
+
   document.addEventListener("submit", (event) => {
-    const handler = { follow: save, variables: save, template: openTemplate, editor: preview }[event.target.id];
+    const handler = { clone: save, follow: save, variables: save, template: openTemplate, editor: preview }[event.target.id];
     if (!handler) return;
     event.preventDefault();
     handler(event.target, find("[type=submit]", event.target));
@@ -221,6 +244,7 @@
   document.addEventListener("click", ({ target }) => {
     const button = target.closest("#editor button");
     if (button?.id === "deploy-button") deploy(button.form, button);
+    if (button?.id === "rehearse-button") rehearse(button.form, button);
     if (button?.id === "back-button") showStep(false);
     if (button?.id === "upload-button") find("#upload").click();
     if (button?.id === "add-button") find("input", addFile()).focus();

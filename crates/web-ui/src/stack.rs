@@ -9,13 +9,14 @@
 //! - [`catalog`]: the templates from which the editor can start.
 //! - [`settings`], [`variables`]: the forms for a service, and for the variables of a stack.
 //! - [`running`]: how the forms show and keep the values that differ from the files.
-//! - [`copy_progress`]: the progress of a snapshot.
+//! - [`clone`], [`copy_progress`]: the form for a clone, and the progress of a snapshot.
 //! - [`removal`]: what the removal of a stack deletes and keeps.
 //! - [`git`], [`follow`]: the status and the settings of a followed repository.
 //! - [`migration`]: where each stack runs during a migration from Docker Swarm.
 //! - [`form`]: the fields that the editor and the follow form submit.
 
 pub mod catalog;
+pub mod clone;
 pub mod copy_progress;
 pub mod deployer;
 pub mod draft;
@@ -68,10 +69,11 @@ pub enum Section {
     Git,
     Follow,
     Variables,
+    Clone,
 }
 
 impl Section {
-    const ALL: [Self; 8] = [
+    const ALL: [Self; 9] = [
         Self::Source,
         Self::Edit,
         Self::History,
@@ -80,6 +82,7 @@ impl Section {
         Self::Git,
         Self::Follow,
         Self::Variables,
+        Self::Clone,
     ];
 
     /// Parses a path segment.
@@ -97,6 +100,7 @@ impl Section {
             Self::Git => "git",
             Self::Follow => "follow",
             Self::Variables => "variables",
+            Self::Clone => "clone",
         }
     }
 
@@ -106,6 +110,7 @@ impl Section {
             Self::History | Self::Changes | Self::Rollback => "/history",
             Self::Git | Self::Follow => "/git",
             Self::Variables => "/variables",
+            Self::Clone => "/snapshots",
         }
     }
 
@@ -123,7 +128,7 @@ impl Section {
     /// Renders the page.
     pub fn page(self, stack: &str, revision: u64) -> Html {
         let interval = matches!(self, Self::History | Self::Git).then_some(REFRESH_SECONDS);
-        let is_form = matches!(self, Self::Edit | Self::Follow | Self::Variables);
+        let is_form = matches!(self, Self::Edit | Self::Follow | Self::Variables | Self::Clone);
         html! {
             (header(stack, self.tab()))
             div.stack-section data-load={ "/panel" (self.url(stack, revision)) }

@@ -1,10 +1,10 @@
-//! Handlers of the Compose editor, and of the forms for settings and variables.
+//! Handlers of the Compose editor, and of the forms for settings, variables and clones.
 
 use axum::extract::{Extension, Form, Path, State};
 use axum::http::StatusCode;
 use axum::response::Html;
 use swarm_client::call;
-use swarm_rpc::{RevealStackVariablesRequest, UpdateStackVariablesRequest};
+use swarm_rpc::{ApplyStackRequest, RevealStackVariablesRequest, UpdateStackVariablesRequest};
 
 use super::change::{ChangeError, Changer};
 use super::error::HttpError;
@@ -13,7 +13,7 @@ use crate::session::User;
 use crate::stack::deployer::DraftError;
 use crate::stack::draft::Draft;
 use crate::stack::form::Fields;
-use crate::stack::{settings, with_warnings};
+use crate::stack::{clone, settings, with_warnings};
 
 /// `POST /stacks/preview`
 pub(super) async fn preview(
@@ -46,6 +46,42 @@ pub(super) async fn apply(
         format!("Deployed revision {} of {stack}", result.revision)
     };
     Ok(with_warnings(message, &result.warnings))
+}
+
+/// `POST /stacks/rehearse`. Responds with the report, whose status tells whether the rehearsal passed.
+pub(super) async fn rehearse(
+    State(server): State<Server>,
+    Extension(user): Extension<User>,
+    Changer(client): Changer,
+    Form(fields): Form<Vec<(String, String)>>,
+) -> Result<String, ChangeError> {
+    let draft = parse(&user, &fields)?;
+    let allow = Fields(&fields).lines("rehearse_allow");
+
+    let rehearsal = server.0.deployer.rehearse(&client, &draft, allow).await?;
+    let mut report = rehearsal.to_string();
+    for warning in &rehearsal.warnings {
+        report.push('\n');
+        report.push_str(&swarm_api::warning::with_prefix(warning));
+    }
+
+    match rehearsal.failure {
+        None => Ok(report),
+        Some(_) => Err(HttpError::invalid(report).into()),
+    }
+}
+
+/// `POST /stacks/clone`
+pub(super) async fn create_clone(
+    Changer(client): Changer,
+    Form(fields): Form<Vec<(String, String)>>,
+) -> Result<String, ChangeError> {
+    let clone = clone::parse(&fields).map_err(|error| HttpError::invalid(error.to_string()))?;
+    let message = format!("Deployed the clone {}", clone.name);
+
+    let request = ApplyStackRequest { clone_request: Some(clone), ..Default::default() };
+    let result = swarm_client::clone::create(&client, request, &|_| {}).await;
+    Ok(with_warnings(message, &result.map_err(DraftError::from)?.warnings))
 }
 
 /// `POST /stacks/variables`

@@ -22,7 +22,8 @@ use super::{Server, deploy, fragment_response};
 use crate::page::{self, Layout};
 use crate::session::User;
 use crate::stack::{
-    self, Section, editor, follow, git, history, list, migration, source, summary, variables,
+    self, Section, clone, copy_progress, editor, follow, git, history, list, migration, source,
+    summary, variables,
 };
 use crate::view::is_path_segment;
 
@@ -36,10 +37,12 @@ pub fn routes() -> Router<Server> {
         .route("/stacks", get(Redirect::to("/")))
         .route("/stacks/preview", post(deploy::preview))
         .route("/stacks/deploy", get(deploy_page).post(deploy::apply))
+        .route("/stacks/rehearse", post(deploy::rehearse))
         .route("/stacks/variables", post(deploy::save_variables))
         .layer(DefaultBodyLimit::max(MAX_DRAFT_BYTES))
         .route("/stacks/variable-value", post(deploy::variable_value))
         .route("/stacks/follow", get(follow_page).post(follow_repository))
+        .route("/stacks/clone", post(deploy::create_clone))
         .route("/stack/{name}/logs", get(logs_page))
         .route("/stack/{name}/volumes", get(volumes_page))
         .route("/stack/{name}/snapshots", get(snapshots_page))
@@ -48,6 +51,7 @@ pub fn routes() -> Router<Server> {
         .route("/panel/migration", get(migration_panel))
         .route("/panel/service-settings/{name}", get(deploy::settings_panel))
         .route("/panel/status/{name}", get(status_panel))
+        .route("/panel/progress/{name}", get(progress_panel))
         .route("/panel/stack/{name}", get(objects_panel))
         .route("/panel/stack/{name}/{section}", get(section_panel))
 }
@@ -220,6 +224,12 @@ async fn status_panel(
     Ok(fragment_response(summary::status(&cache.read(), &name, &stack, &user.permissions)))
 }
 
+async fn progress_panel(State(server): State<Server>, Path(name): Path<String>) -> Html<String> {
+    let cache = server.0.live_views.cache();
+    let _subscriber = cache.subscribe_when_ready().await;
+    fragment_response(copy_progress::render(cache.read().volumes.values(), &name))
+}
+
 async fn objects_panel(
     Extension(user): Extension<User>,
     Path(name): Path<String>,
@@ -245,6 +255,7 @@ async fn section_panel(
         Section::Rollback => history::rollback(&client, &name, revision).await?,
         Section::Git => git::render(&name, &load().await?, permissions),
         Section::Variables => variables::render(&name, &load().await?, permissions),
+        Section::Clone => clone::form(&name),
         Section::Follow => {
             let spec = load().await?.follow.and_then(|follow| follow.spec);
             follow::form(&name, &spec.unwrap_or_default(), permissions)

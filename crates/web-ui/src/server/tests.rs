@@ -92,6 +92,8 @@ async fn cookie_without_page_key_grants_read_only_access() {
         ("GET", "/panel/volumes/stack/shop", "", true),
         ("GET", "/stack/shop/snapshots", "", false),
         ("GET", "/panel/snapshots/shop", "", true),
+        ("POST", "/stacks/clone", "X-Swarm-Page: 1\r\n", true),
+        ("GET", "/panel/progress/shop", "", true),
         ("POST", "/snapshots/rollback", "X-Swarm-Page: 1\r\n", true),
         ("POST", "/backups/targets/create", "X-Swarm-Page: 1\r\n", true),
         ("GET", "/panel/stack/shop/source", "", true),

@@ -1,4 +1,4 @@
-//! Previews and deploys a draft, with the rights of the user.
+//! Previews, rehearses and deploys a draft, with the rights of the user.
 //!
 //! The server keeps no state between the two steps. A preview returns a token with the state of the
 //! stack and a hash of the request. The deployment converts the draft again, and is rejected if
@@ -11,6 +11,7 @@ use std::sync::Arc;
 use maud::{Html, html};
 use prost::Message;
 use swarm_api::{Service, StackInputs, StackVariables, VariableChanges};
+use swarm_client::clone::{self, CloneError, Rehearsal};
 use swarm_client::deploy::{DeployError, Pipeline, ResolveImage};
 use swarm_client::frontend::{Frontend, Unattended};
 use swarm_client::stack::{StackChange, list_services};
@@ -44,6 +45,17 @@ pub enum DraftError {
     ChangedSincePreview,
     #[error("the stack has changed since you opened this form: reload the page")]
     OutdatedForm,
+    #[error(transparent)]
+    Clone(CloneError),
+}
+
+impl From<CloneError> for DraftError {
+    fn from(error: CloneError) -> Self {
+        match error {
+            CloneError::Call(error) => Self::Call(error),
+            other => Self::Clone(other),
+        }
+    }
 }
 
 /// A draft as a request.
@@ -116,6 +128,29 @@ impl Deployer {
         client: &Client,
         draft: &Draft,
     ) -> Result<StackResult, DraftError> {
+        let (request, state) = self.prepare_as_previewed(client, draft).await?;
+        let request = ApplyStackRequest { expected_state: state, ..request };
+        Ok(StackChange::Deploy(request).commit(client).await?)
+    }
+
+    /// Deploys what the preview of `draft` showed to a temporary clone. `allow` lifts parts of its
+    /// isolation.
+    pub(crate) async fn rehearse(
+        &self,
+        client: &Client,
+        draft: &Draft,
+        allow: Vec<String>,
+    ) -> Result<Rehearsal, DraftError> {
+        let (request, _) = self.prepare_as_previewed(client, draft).await?;
+        Ok(clone::rehearse(client, request, allow, &|_| {}).await?)
+    }
+
+    /// Returns the request of the draft's preview, and the state that the stack had then.
+    async fn prepare_as_previewed(
+        &self,
+        client: &Client,
+        draft: &Draft,
+    ) -> Result<(ApplyStackRequest, String), DraftError> {
         let token = PreviewToken::decode(&draft.preview).ok_or(DraftError::NotPreviewed)?;
         let PreviewToken { hash, state, generated } = token;
 
@@ -123,9 +158,7 @@ impl Deployer {
         if request_hash(&request) != hash {
             return Err(DraftError::ChangedSincePreview);
         }
-
-        let request = ApplyStackRequest { expected_state: state, ..request };
-        Ok(StackChange::Deploy(request).commit(client).await?)
+        Ok((request, state))
     }
 
     /// Converts the draft and pins its images. `previewed` has the values that a preview has generated.

@@ -6,7 +6,7 @@ use swarm_rpc::GetStackResponse;
 
 use super::draft::{DEFAULT_NAME, editable_files};
 use super::source::missing_reason;
-use super::{latest_revision, variables};
+use super::{clone, follow, latest_revision, variables};
 use crate::permissions::Permissions;
 
 const PLACEHOLDER: &str = "services:\n  web:\n    image: nginx\n    ports: [\"80:80\"]";
@@ -54,6 +54,7 @@ pub fn form(stack: &str, current: &GetStackResponse, permissions: &Permissions) 
 
 /// Renders a form with `fields`, whose changes are previewed and then deployed.
 pub fn previewed_form(current: &GetStackResponse, fields: &Html) -> Html {
+    let is_running = !current.services.is_empty();
     html! {
         form #editor method="post" action="/stacks/preview" {
             input type="hidden" name="revision" value=(latest_revision(current));
@@ -67,11 +68,27 @@ pub fn previewed_form(current: &GetStackResponse, fields: &Html) -> Html {
             div #preview-step hidden {
                 h2 tabindex="-1" { "Review the changes" }
                 div #preview {}
+                @if is_running { (rehearsal_section()) }
                 div.actions.decision {
                     button.primary #deploy-button type="button" { "Deploy" }
+                    @if is_running { button #rehearse-button type="button" { "Rehearse" } }
                     button #back-button type="button" { "Back" }
                 }
             }
+        }
+    }
+}
+
+/// Renders the options of a rehearsal, and the places for its progress and its report.
+fn rehearsal_section() -> Html {
+    html! {
+        details {
+            summary { "Options of a rehearsal" }
+            div.fields { (follow::lines("rehearse_allow", "Allow", "", clone::ALLOW_HINT)) }
+        }
+        div #rehearsal hidden {
+            pre.notice role="status" {}
+            div.copies {}
         }
     }
 }

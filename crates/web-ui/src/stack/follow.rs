@@ -65,11 +65,11 @@ fn more_options(spec: &FollowSpec, permissions: &Permissions) -> Html {
     }
 }
 
-fn input(name: &str, label: &str, value: &str, hint: &str) -> Html {
+pub(super) fn input(name: &str, label: &str, value: &str, hint: &str) -> Html {
     html! { label { (label) input name=(name) value=(value) spellcheck="false"; small { (hint) } } }
 }
 
-fn lines(name: &str, label: &str, value: &str, hint: &str) -> Html {
+pub(super) fn lines(name: &str, label: &str, value: &str, hint: &str) -> Html {
     html! {
         label {
             (label) textarea name=(name) rows="2" spellcheck="false" { (value) } small { (hint) }
@@ -77,7 +77,7 @@ fn lines(name: &str, label: &str, value: &str, hint: &str) -> Html {
     }
 }
 
-fn checkbox(name: &str, value: &str, label: &str, is_checked: bool) -> Html {
+pub(super) fn checkbox(name: &str, value: &str, label: &str, is_checked: bool) -> Html {
     html! {
         label.option {
             input type="checkbox" name=(name) value=(value) checked[is_checked]; (label)

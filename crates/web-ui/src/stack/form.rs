@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use swarm_api::VariableChanges;
-use swarm_api::duration::DurationError;
+use swarm_api::duration::{DurationError, DurationWithDaysError};
 use swarm_api::name::NameError;
 use swarm_stack_source::dotenv::{self, Entry, Remark};
 
@@ -32,6 +32,10 @@ pub enum FormError {
     EnvironmentName(String),
     #[error("poll interval: {0}")]
     Interval(DurationError),
+    #[error("lifetime: {0}")]
+    Lifetime(DurationWithDaysError),
+    #[error("to scrub the data, enter both the service and the command")]
+    Scrub,
 }
 
 /// Names and values in the order of the form. A name may be repeated.

@@ -4,7 +4,7 @@ use maud::{Html, html};
 use swarm_api::{Service, StackRevision};
 use swarm_rpc::GetStackResponse;
 
-use super::{Section, copy_progress, git, latest_revision, removal};
+use super::{Section, clone, copy_progress, git, latest_revision, removal};
 use crate::cluster::stack_health::{Health, StackHealth};
 use crate::cluster::{ClusterState, stack_name};
 use crate::permissions::Permissions;
@@ -52,6 +52,7 @@ pub fn status(
                 (health_badge(health.health)) (failure_badge(stack.revisions.last()))
             }
             @if let Some(follow) = &stack.follow { " " (git::badges(follow, stack.drifted)) }
+            @if let Some(state) = &stack.clone_state { " " (clone::badge(state)) }
             @if stack.modified && !stack.drifted && !stack.is_removed {
                 " " span.badge.warning { "modified" }
             }
@@ -61,6 +62,7 @@ pub fn status(
         @if permissions.may_change(name) {
             div.actions {
                 a.button href=(Section::Edit.url(name, 0)) { "Edit" }
+                @if !stack.is_removed { a.button href=(Section::Clone.url(name, 0)) { "Clone…" } }
                 (removal::button(name, stack))
             }
         }
