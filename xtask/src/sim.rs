@@ -9,10 +9,11 @@ use crate::compiler::Compiler;
 use crate::process;
 
 /// The scenarios that must pass, with the number of seeds of a long run.
-const SCENARIOS: [(&str, u32); 11] = [
+const SCENARIOS: [(&str, u32); 12] = [
     ("chaos", 200),
     ("managers", 20),
     ("volumes", 20),
+    ("snapshots", 20),
     ("features", 20),
     ("fleet", 10),
     ("old-leader", 20),

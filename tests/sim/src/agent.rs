@@ -363,12 +363,12 @@ impl Agent {
         }
     }
 
-    /// Advances the moves to this node and reports them. A lost report is repeated in the next
+    /// Advances the volume operations of this node and reports them. A lost report is repeated in the next
     /// tick.
     async fn report_volumes(&self) {
         let should_fail = || self.world.faults_enabled() && self.world.chance(0.02);
         let report = self.world.volumes.lock().advance(&self.node_id, should_fail);
-        if report.copies.is_empty() && report.operations.is_empty() {
+        if report.copies.is_empty() && report.operations.is_empty() && report.inventory.is_none() {
             return;
         }
 

@@ -23,6 +23,7 @@ mod leader_exit;
 mod managers;
 mod old_leader;
 mod partial_faults;
+mod snapshots;
 mod starved;
 
 struct Scenario {
@@ -90,6 +91,12 @@ const SCENARIOS: &[Scenario] = &[
         run: |world, options| Box::pin(managers::run(world, options, Workload::Stateful)),
     },
     Scenario {
+        name: "snapshots",
+        description: "a stack is snapshotted, rolled back and cloned while leaders and agents fail",
+        settings: managers::settings,
+        run: |world, options| Box::pin(snapshots::run(world, options)),
+    },
+    Scenario {
         name: "features",
         description: "every controller finishes its work despite leader changes",
         settings: features::settings,
@@ -116,7 +123,7 @@ pub fn list() -> Vec<(&'static str, &'static str)> {
 }
 
 /// Maximum simulated duration of a run.
-const RUN_TIMEOUT: Duration = Duration::from_secs(900);
+const RUN_TIMEOUT: Duration = Duration::from_secs(1200);
 /// Stack size in bytes, large enough for unoptimized futures.
 const STACK_SIZE: usize = 16 << 20;
 

@@ -4,6 +4,8 @@
 //!
 //! Each worker acts only on its own assignments, which may be outdated, as a real agent does.
 
+mod snapshot;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_api::{
@@ -18,17 +20,26 @@ struct Worker {
     /// Assigned volumes by ID.
     assigned: BTreeMap<String, Volume>,
     /// Number of writes in each copy, by volume ID and generation.
-    copies: BTreeMap<(String, u64), u64>,
+    copies: BTreeMap<CopyId, u64>,
     /// IDs of the volumes that a started task has mounted.
     mounted: BTreeSet<String>,
+    /// The copies that snapshots have created, as long as no volume has taken them over. `None` before
+    /// the first one.
+    sealed: Option<BTreeSet<CopyId>>,
 }
+
+/// Volume ID and generation.
+pub type CopyId = (String, u64);
 
 /// The volumes of all workers.
 #[derive(Default)]
 pub struct VolumeDisks {
     workers: BTreeMap<String, Worker>,
-    /// Number of acknowledged writes by volume ID.
+    /// Number of acknowledged writes by volume ID, without those that a rollback has set aside.
     writes: BTreeMap<String, u64>,
+    snapshots: snapshot::Records,
+    /// A violation that the next write reports.
+    violation: Option<String>,
 }
 
 impl VolumeDisks {
@@ -38,8 +49,11 @@ impl VolumeDisks {
 
     /// Records an assignment, and creates the empty copy of a new volume.
     pub fn assign(&mut self, node_id: &str, volume: &Volume) {
+        self.check_one_instant(volume);
+
         let worker = self.worker(node_id);
-        if volume.node_id == node_id && volume.condition() == VolumeCondition::New {
+        let is_new = volume.node_id == node_id && volume.condition() == VolumeCondition::New;
+        if is_new && volume.promoted_from.is_none() {
             worker.copies.entry((volume.id.clone(), volume.generation)).or_default();
         }
         worker.assigned.insert(volume.id.clone(), volume.clone());
@@ -53,16 +67,21 @@ impl VolumeDisks {
 
     /// Returns whether the bound copy is current on the worker and not fenced.
     pub fn can_mount(&self, node_id: &str, binding: &VolumeBinding) -> bool {
-        let volume = self.workers.get(node_id).and_then(|w| w.assigned.get(&binding.volume_id));
-        volume.is_some_and(|volume| {
+        let Some(worker) = self.workers.get(node_id) else { return false };
+        worker.assigned.get(&binding.volume_id).is_some_and(|volume| {
             let is_current = volume.node_id == node_id && volume.generation == binding.generation;
-            is_current && !volume.operation.as_ref().is_some_and(is_finalizing)
+            is_current
+                && !worker.awaits_promotion(volume)
+                && !volume.operation.as_ref().is_some_and(is_finalizing)
         })
     }
 
     /// Writes once through each binding of the worker's started tasks. Fails if a copy lacks
     /// earlier writes or if another worker has mounted the volume.
     pub fn write(&mut self, node_id: &str, bindings: &[&VolumeBinding]) -> Result<(), String> {
+        if let Some(violation) = self.violation.take() {
+            return Err(violation);
+        }
         self.worker(node_id).mounted = bindings.iter().map(|b| b.volume_id.clone()).collect();
 
         for VolumeBinding { name, volume_id, generation, .. } in bindings.iter().copied() {
@@ -71,6 +90,10 @@ impl VolumeDisks {
                 return Err(format!(
                     "one current copy: {name} is mounted on {node_id} and {other}"
                 ));
+            }
+
+            if self.worker(node_id).is_frozen(volume_id) {
+                continue;
             }
 
             let expected = self.writes.get(volume_id).copied().unwrap_or(0);
@@ -88,7 +111,7 @@ impl VolumeDisks {
         Ok(())
     }
 
-    /// Advances the worker's moves and backups, and returns its report. `should_fail` injects
+    /// Advances the worker's promotions and operations, and returns its report. `should_fail` injects
     /// failures.
     pub fn advance(
         &mut self,
@@ -97,7 +120,8 @@ impl VolumeDisks {
     ) -> ReportVolumesRequest {
         let mut report = ReportVolumesRequest::default();
         for volume in self.worker(node_id).assigned.clone().values() {
-            if volume.node_id == node_id && volume.condition() == VolumeCondition::New {
+            let is_new = volume.node_id == node_id && volume.condition() == VolumeCondition::New;
+            if is_new && self.promote(volume) {
                 report.copies.push(CopyReport {
                     volume_id: volume.id.clone(),
                     generation: volume.generation,
@@ -117,6 +141,8 @@ impl VolumeDisks {
                 let writes = self.writes.get(&volume.id).copied().unwrap_or(0);
                 progress.backup = Some(Backup { id: format!("{writes:x}"), ..Backup::default() });
                 progress.set_stage(VolumeStage::Finished);
+            } else if let Some(snapshot) = &operation.snapshot {
+                progress.set_stage(self.capture(volume, operation, snapshot));
             } else {
                 progress.set_stage(self.copy(volume, operation));
             }
@@ -127,6 +153,10 @@ impl VolumeDisks {
                 progress: Some(progress),
             });
         }
+
+        let worker = self.worker(node_id);
+        report.copies.extend(worker.delete_expired(node_id));
+        report.inventory = worker.inventory();
         report
     }
 

@@ -39,6 +39,15 @@ fn volumes_keep_one_current_copy() {
 }
 
 #[test]
+fn snapshots_rollbacks_and_clones_lose_no_write_and_leave_no_copy() {
+    let runs = ["1", "2"]
+        .map(|seed| run_passing(&["--scenario", "snapshots", "--seed", seed, "--storm", "90"]));
+    for untested in [" 0 volumes rolled back", " 0 cloned"] {
+        assert!(runs.iter().any(|summary| !summary.contains(untested)), "{runs:?}");
+    }
+}
+
+#[test]
 fn every_controller_finishes_its_work_across_leader_changes() {
     run_passing(&["--scenario", "features", "--seeds", "3", "--storm", "35"]);
 }

@@ -24,7 +24,7 @@ use crate::operator::Workload;
 use crate::world::{Settings, World};
 use crate::{fault, membership, operator};
 
-const WORKER_IDS: [&str; 3] = ["w1", "w2", "w3"];
+pub const WORKER_IDS: [&str; 3] = ["w1", "w2", "w3"];
 /// Maximum time for all services to converge. Allows for disconnected nodes to return, and for the
 /// five-second restart delay and update monitor period.
 const CONVERGE_TIMEOUT: Duration = Duration::from_secs(150);
@@ -86,7 +86,7 @@ pub async fn run(
 
 /// Crashes and restarts the leader at random intervals. The chaos faults leave a quorum too rarely
 /// for moves to complete.
-async fn crash_leaders(world: Arc<World>, stop: CancellationToken) {
+pub async fn crash_leaders(world: Arc<World>, stop: CancellationToken) {
     while stop.run_until_cancelled(sleep(world.random_millis(2_000..20_000))).await.is_some() {
         let Some((host, _)) = world.leader() else { continue };
         world.crash(host);
@@ -97,7 +97,7 @@ async fn crash_leaders(world: Arc<World>, stop: CancellationToken) {
 
 /// Checks that the current copy of each volume has all writes. Returns the number of volumes that
 /// have moved.
-fn check_volumes(world: &World) -> Result<usize, String> {
+pub fn check_volumes(world: &World) -> Result<usize, String> {
     let (_, instance) = world.leader().ok_or("no leader")?;
     let view = instance.replica.store().view();
     view.all::<Volume>().try_for_each(|volume| world.volumes.lock().check_current_copy(volume))?;

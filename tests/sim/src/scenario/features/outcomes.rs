@@ -8,8 +8,8 @@ use swarm_raft_store::View;
 use swarm_rpc::prelude::*;
 
 use super::workload::{
-    AUTOSCALED, KEPT_SNAPSHOTS, LATE_BATCH_HOST, MANAGER_COUNT, MAX_REPLICAS, PUBLIC_HOST, STACK,
-    StartedWork,
+    AUTOSCALED, CLONE, KEPT_SNAPSHOTS, LATE_BATCH_HOST, MANAGER_COUNT, MAX_REPLICAS, PUBLIC_HOST,
+    STACK, StartedWork,
 };
 use crate::external::ExternalSystems;
 use crate::host::node_id;
@@ -28,6 +28,7 @@ pub fn check_work(world: &World, view: &View, started: &StartedWork) -> Result<(
     check_registry(view, cluster, started)?;
     check_backups(view, cluster, &external)?;
     check_scaled_up(view)?;
+    require(view.by_name::<Stack>(CLONE).is_none(), "the clone has not expired")?;
 
     let follow = view.by_name::<Stack>(STACK).and_then(|stack| stack.follow.as_ref());
     let status = follow.and_then(|follow| follow.status.as_ref());

@@ -6,6 +6,7 @@
 //! - `db` has a volume that is backed up every minute.
 //! - `batch` uses an image in the cluster registry, and starts with all its tasks on one node.
 //! - The stack `site` follows a Git repository.
+//! - The stack `preview` is a clone that expires.
 
 use std::error::Error;
 use std::time::Duration;
@@ -22,6 +23,7 @@ use swarm_raft_store::Transaction;
 use swarm_rpc::control_client::ControlClient;
 use swarm_rpc::prelude::*;
 use swarm_rpc::services_server::Services as _;
+use swarm_rpc::stacks_server::Stacks as _;
 use tonic::Request;
 
 use crate::external::{STORED_IMAGE, TAG};
@@ -40,6 +42,7 @@ pub const MAX_REPLICAS: u64 = 3;
 /// Host name of [`AUTOSCALED`], which is the only one that is eligible for ACME.
 pub const PUBLIC_HOST: &str = "shop.example.com";
 pub const STACK: &str = "site";
+pub const CLONE: &str = "preview";
 pub const KEPT_SNAPSHOTS: u32 = 2;
 /// The host that `batch` may use only after its tasks have been placed.
 pub const LATE_BATCH_HOST: usize = 4;
@@ -107,6 +110,7 @@ pub async fn start_work(world: &World) -> Result<StartedWork, SetupError> {
     client.follow_stack(follow_request()).await?;
     let schedule = SetRetentionScheduleRequest { interval: Some(to_proto(LONG_PERIOD)) };
     client.set_retention_schedule(schedule).await?;
+    create_clone(&Control::from(features.core().context.clone())).await?;
 
     // The RPCs for several of these changes would need a real server or real programs.
     let ControlContext { store, clock, .. } = &features.core().context;
@@ -132,6 +136,21 @@ pub async fn start_work(world: &World) -> Result<StartedWork, SetupError> {
 
     world.external.lock().build += 1;
     Ok(StartedWork { new_root_digest: new_root.digest(), removed_registry_id })
+}
+
+/// Creates [`CLONE`] from a stack without tasks.
+async fn create_clone(control: &Control) -> Result<(), SetupError> {
+    let source = "idle".to_owned();
+    let spec = Some(operator::service_spec("idle_web", 0, 0));
+    let services = vec![ServiceDeclaration { spec, ..Default::default() }];
+    let spec = Some(StackSpec { name: source.clone(), services, ..Default::default() });
+    control.apply_stack(Request::new(ApplyStackRequest { spec, ..Default::default() })).await?;
+
+    let spec = CloneSpec { source, lifetime: Some(to_proto(LONG_PERIOD)), ..Default::default() };
+    let clone_request = Some(CloneRequest { name: CLONE.to_owned(), spec: Some(spec) });
+    let request = ApplyStackRequest { clone_request, ..Default::default() };
+    control.apply_stack(Request::new(request)).await?;
+    Ok(())
 }
 
 pub async fn enable_manager_replacement(world: &World) -> Result<(), SetupError> {
