@@ -25,7 +25,7 @@ impl ContainerController {
     pub(super) async fn run_traffic_checks(&self, container_id: &str) {
         for check in self.task.checks() {
             if check.traffic
-                && let Some(passes) = self.run_check(container_id, check).await
+                && let Some(passes) = self.run_task_check(container_id, check).await
             {
                 self.record_verdict(check, passes);
             }
@@ -48,7 +48,7 @@ impl ContainerController {
     async fn repeat_check(&self, container_id: &str, check: &TaskCheck) {
         let mut inconclusive_runs: u32 = 0;
         loop {
-            let verdict = self.run_check(container_id, check).await;
+            let verdict = self.run_task_check(container_id, check).await;
             inconclusive_runs = verdict.map_or(inconclusive_runs.saturating_add(1), |_| 0);
             if verdict.is_some() || inconclusive_runs >= MAX_INCONCLUSIVE_RUNS {
                 self.record_verdict(check, verdict == Some(true));
@@ -58,7 +58,7 @@ impl ContainerController {
     }
 
     /// Returns whether the command has succeeded, or `None` if it has no exit code.
-    async fn run_check(&self, container_id: &str, check: &TaskCheck) -> Option<bool> {
+    async fn run_task_check(&self, container_id: &str, check: &TaskCheck) -> Option<bool> {
         let timeout = Some(check.effective_timeout());
         let spec = ExecSpec { cmd: check.command.clone(), timeout, ..ExecSpec::default() };
 

@@ -233,8 +233,10 @@ pub fn service_endpoints(view: &View, service: &Service) -> Vec<EndpointAssignme
         if is_ingress && !backends.iter().any(|backend| backend.ready) {
             select_as_ready(view, backends, is_open_but_unready);
         }
-        if !backends.iter().any(|backend| backend.ready || backend.starting) {
-            select_as_ready(view, backends, is_last_resort);
+        for is_fallback in [is_handing_over, is_last_resort] {
+            if !backends.iter().any(|backend| backend.ready || backend.starting) {
+                select_as_ready(view, backends, is_fallback);
+            }
         }
         // Sort so that changes in store order do not produce spurious updates.
         backends.sort_by(|a, b| a.task_id.cmp(&b.task_id));
@@ -458,6 +460,16 @@ pub(crate) fn is_ready(view: &View, task: &Task) -> bool {
         && !is_withdrawn
         && task.withholding_check().is_none()
         && task.status.as_ref().is_none_or(|status| !status.stopping)
+        && !is_node_down(view, task)
+}
+
+/// Returns whether a stopping task has passed its traffic checks. The other tasks may pass only once
+/// it has handed its role over, after the stop signal. Withdrawing it earlier would prolong the outage.
+fn is_handing_over(view: &View, task: &Task) -> bool {
+    task.state() == TaskState::Running
+        && !task.canary
+        && task.checks().iter().any(|check| check.traffic)
+        && task.withholding_check().is_none()
         && !is_node_down(view, task)
 }
 

@@ -173,6 +173,18 @@ fn only_tasks_that_pass_their_traffic_check_get_connections() {
 
     world.set_node_state("a", swarm_api::NodeState::NodeDown);
     assert_serving(&ids[1..]);
+
+    // A stopping task keeps the virtual IP until another task passes.
+    let ready = || {
+        let endpoints = crate::service_endpoints(&world.store.view(), &world.get_service("web"));
+        let ready = endpoints[0].backends.iter().filter(|backend| backend.ready);
+        Vec::from_iter(ready.map(|backend| backend.task_id.clone()))
+    };
+    world.set_node_state("a", swarm_api::NodeState::NodeReady);
+    world.edit::<Task>(&ids[1], |task| task.set_desired_state(TaskState::Shutdown));
+    assert_eq!(ready(), &ids[1..]);
+    report(&ids[0], Some(true));
+    assert_eq!(ready(), &ids[..1]);
 }
 
 #[test]

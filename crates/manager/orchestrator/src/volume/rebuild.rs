@@ -7,7 +7,6 @@
 use std::time::Duration;
 
 use swarm_api::id::IdBuf;
-use swarm_api::object::Stored;
 use swarm_api::time::UnixTime;
 use swarm_api::{Service, Volume};
 use swarm_spec::volume::claim::{self, Claim};
