@@ -146,6 +146,7 @@ fn stack_pages() {
         scope.spawn(|| run("docs/how-to/compose-projects.md", &cluster));
         scope.spawn(|| run("docs/how-to/generated-values.md", &cluster));
         scope.spawn(|| run("docs/how-to/checks.md", &cluster));
+        scope.spawn(|| run("docs/how-to/postgres-ha.md", &cluster));
         run("docs/how-to/lifecycle.md", &cluster);
     });
 

@@ -1,0 +1,1 @@
+"""Connects Patroni, etcd and pgBackRest to a service with three replicas. Patroni decides every failover."""
