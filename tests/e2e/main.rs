@@ -90,6 +90,7 @@ mod placement;
 mod platforms;
 mod port_forward;
 mod port_owners;
+mod postgres_ha;
 mod private_images;
 mod provision;
 mod proxy;

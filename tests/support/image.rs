@@ -39,6 +39,12 @@ pub fn postgres_18() -> PathBuf {
     build_archive("postgres-18", "tests/images/databases-new.sh")
 }
 
+/// Returns the path of the archive of a stand-in for `debian:trixie-slim`, and builds it if necessary.
+pub fn debian() -> PathBuf {
+    crate::find_on_path("mmdebstrap");
+    build_archive("debian", "tests/images/debian.sh")
+}
+
 /// Returns the path of the archive of `etcd:test`, and builds it if necessary.
 pub fn etcd() -> PathBuf {
     crate::find_tool("etcd/usr/bin/etcd");

@@ -25,6 +25,7 @@ mod isolation;
 mod kernel_state;
 mod panics;
 mod planted;
+pub mod postgres_ha;
 mod receiver;
 mod registry;
 mod relay;
@@ -49,7 +50,8 @@ pub use flood::{Flood, ResponseCounts};
 pub use git_server::GitServer;
 pub use http::{HttpConnection, HttpResponse, fetch, get};
 pub use image::{
-    APPLICATIONS, application, busybox, databases, etcd, mysql, postgres, postgres_18, traefik,
+    APPLICATIONS, application, busybox, databases, debian, etcd, mysql, postgres, postgres_18,
+    traefik,
 };
 pub use isolation::isolate_network;
 pub use kernel_state::check_kernel_state;

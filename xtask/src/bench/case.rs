@@ -126,6 +126,15 @@ const CASES: &[Case] = &[
         Program::example(LAB_PACKAGE, "canary").with_sizes(&["1"], &[]),
     ),
     program(
+        "updates/postgres-ha",
+        "Pauses of writes to the PostgreSQL template, and the cost of its hostname: ROUNDS",
+        Program::example(LAB_PACKAGE, "postgres_ha").with_sizes(&["1"], &["5"]).with_tools(&[
+            "mmdebstrap",
+            "rclone",
+            "weed",
+        ]),
+    ),
+    program(
         "node/volumes",
         "Moves against rsync, and backups against restic",
         Program::example(LAB_PACKAGE, "volumes").with_tools(&["rsync", "ssh", "sshd"]),

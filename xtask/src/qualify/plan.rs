@@ -39,6 +39,7 @@ const SUBJECTS: &[(&str, &[&str])] = &[
     ("clients", &["crates/*windows*", "tests/e2e/windows*", "xtask/src/release/clients.rs"]),
     ("docker-lab", &["crates/lab/src/docker*", "deploy/image", "tests/e2e/docker_lab*"]),
     ("online-stand-ins", &["tests/e2e/online*", "tests/images/stand-ins.sh"]),
+    ("postgres-ha", &["deploy/templates/postgres-ha", "tests/*/postgres_ha*"]),
     ("repositories", &["tests/e2e/package*", "xtask/src/package*", "xtask/src/release*"]),
 ];
 

@@ -49,6 +49,7 @@ pub const SUITES: &[Suite] = &[
     Suite { name: "docker-py", uses_seed: false, run: run_docker_py },
     Suite { name: "differential", uses_seed: false, run: run_differential },
     Suite { name: "recipes", uses_seed: false, run: run_recipes },
+    Suite { name: "postgres-ha", uses_seed: false, run: run_postgres_ha },
     Suite { name: "sign-in", uses_seed: false, run: run_sign_in },
     Suite { name: "standby", uses_seed: false, run: run_standby },
     Suite { name: "retention", uses_seed: false, run: run_retention },
@@ -168,6 +169,10 @@ fn run_differential(release: &Release, _: u64) -> Result<()> {
 
 fn run_recipes(release: &Release, _: u64) -> Result<()> {
     run_tests(release, "volumes::recipes::", &["databases", "databases-new", "etcd", "postgresql"])
+}
+
+fn run_postgres_ha(release: &Release, _: u64) -> Result<()> {
+    run_tests(release, "postgres_ha::qualification::", &["mmdebstrap", "rclone", "weed"])
 }
 
 fn run_sign_in(release: &Release, _: u64) -> Result<()> {

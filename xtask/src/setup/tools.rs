@@ -24,7 +24,7 @@ use crate::workspace;
 /// Docker Engine 28 is only in Debian testing, which will drop it. The databases take minutes to
 /// test, three tools serve the package repositories, Wine needs a cross-compiled client, Glewlwyd
 /// is a second identity provider, and the others serve comparisons.
-pub const QUALIFICATION_ONLY: [&str; 12] = [
+pub const QUALIFICATION_ONLY: [&str; 13] = [
     "apt-ftparchive",
     "createrepo_c",
     "databases",
@@ -34,6 +34,7 @@ pub const QUALIFICATION_ONLY: [&str; 12] = [
     "etcd",
     "glewlwyd",
     "keepalived",
+    "mmdebstrap",
     "proxy-peers",
     "rsync",
     "wine",
@@ -70,6 +71,7 @@ const TOOLS: &[Tool] = &[
     system("gunicorn", "gunicorn", File("/usr/bin/gunicorn"), "the tutorial's application"),
     system("iptables", "iptables", Binary("iptables-legacy"), "third-party firewall rules"),
     system("mkfs.xfs", "xfsprogs", Binary("mkfs.xfs"), "filesystem with reflinks"),
+    system("mmdebstrap", "mmdebstrap", Binary("mmdebstrap"), "base image of a template"),
     system("oathtool", "oathtool", Binary("oathtool"), "third-party authenticator"),
     system("openssl", "openssl", Binary("openssl"), "third-party TLS client"),
     system("postgresql", "postgresql", File("/usr/lib/postgresql"), "containerized database"),
@@ -83,6 +85,7 @@ const TOOLS: &[Tool] = &[
     system("python3", "python3", Binary("python3"), "test scripts"),
     system("rpmbuild", "rpm", Binary("rpmbuild"), "RPM package"),
     system("rsync", "rsync", Binary("rsync"), "baseline for volume moves"),
+    system("shellcheck", "shellcheck", Binary("shellcheck"), "scripts of the templates"),
     system("skopeo", "skopeo", Binary("skopeo"), "third-party registry client"),
     system("ssh", "openssh-client", Binary("ssh"), "SSH client, agent and keys"),
     system("sshd", "openssh-server", File("/usr/sbin/sshd"), "SSH transport"),
@@ -176,6 +179,7 @@ const TOOLS: &[Tool] = &[
     tree("pebble", &[Debian("trixie", &["pebble"])]),
     files("prometheus", &[Debian("bookworm", &["prometheus"])], &[("usr/bin", "prometheus")]),
     tree("proxy-peers", &[Debian("bookworm", PROXY_PEER_PACKAGES)]),
+    tree("python-linters", &[Python(include_str!("locks/python-linters.txt"))]),
     files("rclone", &[Conda(&["rclone=1.73.3=0"])], &[("bin/rclone", "rclone")]),
     tree("rsyslog", &[Debian("bookworm", &["rsyslog", "libestr0", "libfastjson4"])]),
     tree("runc", &[Debian("bookworm", &["runc"])]),
