@@ -123,6 +123,10 @@ pub fn objects(
                 }
                 "configs" => inline_config(object, environment, files),
                 "secrets" => bind_secret(object, environment, generated),
+                "volumes" => {
+                    remove_empty_options(object);
+                    Ok(())
+                }
                 _ => Ok(()),
             };
             result
@@ -130,6 +134,13 @@ pub fn objects(
         }
     }
     Ok(())
+}
+
+/// Templates offer a network share through variables that are empty by default.
+fn remove_empty_options(volume: &mut Object) {
+    let mut options = tree::take_pairs(volume, "driver_opts");
+    options.retain(|_, value| value.as_str() != Some(""));
+    tree::extend_map(volume, "driver_opts", options);
 }
 
 fn inline_config(
