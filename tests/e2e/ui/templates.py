@@ -13,7 +13,7 @@ from browser import check_accessibility, click, log_in, main
 
 def find(page):
     """The texts stay text, and the logo is only an image."""
-    expect(page.locator(".application")).to_have_count(4)
+    expect(page.locator(".application")).to_have_count(5)
     page.get_by_label("Search templates").fill("onerror")
     click(page, "Search")
     expect(page.locator(".application p")).to_have_text(["<img src=x onerror=alert(1)>"])

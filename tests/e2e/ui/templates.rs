@@ -47,6 +47,9 @@ fn templates_are_installed_only_with_consent_to_host_access() {
     write_template(&git, "site", SITE);
     write_template(&git, "curious", &format!("{SITE}{hook}"));
     write_template(&git, "hostile", &format!("{SITE}    cap_add: [NET_ADMIN]\n"));
+    let volume =
+        "services: {web: {image: busybox, volumes: ['shop_db:/db']}}\nvolumes: {shop_db: {}}";
+    write_template(&git, "my", volume);
     git.write("catalog/blueprints/hostile/meta.json", METADATA);
     git.write("catalog/blueprints/hostile/logo.svg", LOGO);
     git.push("catalog", "");
@@ -82,6 +85,10 @@ fn install_with_swarmctl(cluster: &Cluster, url: &str) {
     assert!(unconfirmed.stdout.contains("password ${GENERATED_PASSWORD}"), "{unconfirmed:#?}");
     assert_fails(unconfirmed, "use --yes");
     assert_eq!(cluster.shell("m1", "swarmctl service ls -q").ok(), "");
+
+    let shop = "services: {db: {image: busybox, deploy: {replicas: 0}, volumes: ['db:/db']}}\nvolumes: {db: {}}";
+    cluster.shell("m1", &format!("echo \"{shop}\" | swarmctl stack deploy -d -c - my_shop")).ok();
+    assert_fails(install("my", "--yes"), "does not belong to stack my");
 
     install("site", "--yes --detach").ok();
     let service = cluster.shell("m1", "swarmctl service inspect site_web").ok();

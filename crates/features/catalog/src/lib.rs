@@ -13,5 +13,6 @@ mod list;
 mod render;
 mod rpc;
 mod source;
+mod volumes;
 
 pub use feature::Templates;

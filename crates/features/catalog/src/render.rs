@@ -18,6 +18,7 @@ use crate::cache::CatalogCache;
 use crate::consent;
 use crate::list::shorten;
 use crate::source::{Source, to_api_error};
+use crate::volumes;
 
 /// Maximum total size of the names and values of a request's variables.
 const MAX_VARIABLE_BYTES: usize = 256 << 10;
@@ -58,6 +59,9 @@ pub async fn render(
         ))
     })?;
 
+    let view = context.view().await?;
+    let existing = volumes::find_existing(&view, &stack.spec)?;
+
     // The policy of an operator's stack is the consent of an admin, and applies to the deployment.
     let mut missing = consent::missing(&stack, &rendered.hosts, &request.allow);
     if !missing.is_empty() && restricted_client(context.client.as_ref()).is_none() {
@@ -67,7 +71,10 @@ pub async fn render(
         return Ok(GetTemplateResponse { missing, ..Default::default() });
     }
 
-    let Rendered { compose, hosts, generated, notes } = rendered;
+    let Rendered { compose, hosts, generated, mut notes } = rendered;
+    notes.extend(
+        existing.iter().map(|name| format!("the application gets the data in volume {name}")),
+    );
     let notes = notes.iter().map(|note| shorten(note, MAX_LINE_BYTES)).collect();
     Ok(GetTemplateResponse { compose, hosts, generated, notes, ..Default::default() })
 }
