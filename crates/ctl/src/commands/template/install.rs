@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 use swarm_api::VariableChanges;
 use swarm_client::build::{LocalContexts, is_operator};
@@ -12,7 +12,7 @@ use swarm_client::deploy::{BuildAuthor, Pipeline, ServiceBuild, StackBuilds};
 use swarm_client::file_warnings;
 use swarm_client::stack::{StackChange, list_services};
 use swarm_client::template::COMPOSE_FILE;
-use swarm_compose::{LoadOptions, MemoryFiles, PartialFiles, Source};
+use swarm_compose::{LoadOptions, MemoryFiles, PartialFiles, Source, Stack};
 use swarm_rpc::{ApplyStackRequest, GetTemplateResponse};
 use swarm_stack_source::ConvertedStack;
 
@@ -55,6 +55,7 @@ impl InstallFlags {
 
         let options = load_options(&stack, &template, variables.clone());
         let (loaded, _) = StoredVariables::load_stack(client, options).await?;
+        check_secrets(&loaded, &template.compose)?;
         let ConvertedStack { mut spec, builds, warnings, .. } = ConvertedStack::from(&loaded);
         file_warnings::record(&mut spec, &loaded.warning_causes);
         self.confirm(&stack, &template, &warnings).await?;
@@ -143,6 +144,18 @@ fn load_options(
         project_directory: Some(PathBuf::new()),
         ..LoadOptions::new(PartialFiles(files))
     }
+}
+
+/// Fails if the variable of a secret is missing. The loader accepts that, because the editor of the web
+/// UI keeps the current data.
+fn check_secrets(stack: &Stack, compose: &str) -> Result<()> {
+    let empty = stack.secrets.iter().find(|secret| !secret.external && secret.spec.data.is_empty());
+    let Some(secret) = empty else { return Ok(()) };
+
+    let document = swarm_compose::from_yaml(COMPOSE_FILE, compose).unwrap_or_default();
+    let variable = document.pointer(&format!("/secrets/{}/environment", secret.key));
+    let variable = variable.and_then(|name| name.as_str()).unwrap_or("NAME");
+    bail!("secret {} has no data: add --env {variable}=VALUE", secret.key)
 }
 
 /// Resolves the paths of a local build in `project`, which has only the template's files.
