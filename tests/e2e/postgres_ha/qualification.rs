@@ -96,7 +96,7 @@ fn planned_changes_switch_over_and_servers_are_replaced() {
 
 #[test]
 #[ignore = "needs root, mmdebstrap, rclone, weed"]
-fn lag_and_a_failing_archive_are_notified() {
+fn problems_are_notified_and_a_stuck_member_is_copied_again() {
     let testbed = Testbed::new(0);
     testbed.install_with_orders("db", "");
     let webhook = Receiver::tcp(&testbed.cluster, "m1", 9000, Recorder::record_http);
@@ -132,6 +132,22 @@ fn lag_and_a_failing_archive_are_notified() {
         let count = received.matches(r#""event":"resolved""#).count();
         if count >= 2 { Ok(()) } else { Err(received) }
     });
+
+    // The member falls so far behind that the primary removes the log which it needs.
+    let settings = "--pg max_slot_wal_keep_size=16MB --pg wal_keep_size=16MB";
+    testbed.exec("db", &format!("patronictl edit-config --force {settings}")).ok();
+    let members = testbed.cluster.service_containers("db_postgres");
+    let node = &members[usize::from(slot) - 1].node;
+    testbed.inject("power-off", node);
+    for _ in 0..8 {
+        testbed.sql("db", "INSERT INTO large VALUES ('x')");
+        testbed.exec("db", "postgres-ha flush").ok();
+        testbed.sql("db", "CHECKPOINT");
+    }
+    testbed.heal();
+    testbed.wait_healthy("db");
+    let log = testbed.shell("swarmctl service logs db_postgres 2>&1 | grep postgres-ha:").ok();
+    assert!(log.contains("copying its data"), "{log}");
 }
 
 #[test]

@@ -6,7 +6,6 @@ See https://pgbackrest.org/command.html.
 import json
 import logging
 import re
-import shutil
 import subprocess
 import time
 from collections.abc import Iterable
@@ -47,9 +46,14 @@ def check_before_founding(settings: Settings) -> None:
     if not settings.restore_from:
         return
 
-    backups = _info(f"--config={SOURCE_CONFIG}")["backup"]
+    source = _info(f"--config={SOURCE_CONFIG}")
+    backups = source["backup"]
     if not backups:
         raise Failure(f"the bucket has no backup of a stack named {settings.restore_from}")
+
+    version = source["db"][-1]["version"]
+    if version != settings.version:
+        raise Failure(f"the archive is from PostgreSQL {version}: set POSTGRES_VERSION={version}")
 
     first = min(backup["timestamp"]["stop"] for backup in backups)
     if settings.restore_time and settings.restore_time.timestamp() <= first:
@@ -61,10 +65,6 @@ def check_before_founding(settings: Settings) -> None:
 
 def restore(settings: Settings) -> None:
     """Fetches a base backup. PostgreSQL then replays the log, and fails if that ends too early."""
-    # Patroni renames the directory of a failed attempt.
-    for failed in DATA.parent.glob(f"{DATA.name}[._]*"):
-        shutil.rmtree(failed)
-
     options = [f"--config={SOURCE_CONFIG}", "--log-level-console=info"]
     if settings.restore_time:
         target = settings.restore_time.isoformat(sep=" ")
@@ -132,7 +132,7 @@ def _info(*options: str) -> Any:
     # pgBackRest retries for several times its timeout, which would hide a wrong address for minutes.
     info = json.loads(_output(*options, "--io-timeout=5", "--output=json", "info"))[0]
     if info["status"]["code"] > STATUS_NO_STANZA_DATA:
-        reason = info["repo"][0]["status"]["message"].splitlines()[0]
+        reason = info["repo"][0]["status"]["message"].splitlines()[0].rstrip(":")
         raise Failure(f"cannot read the archive: {reason}: check the variables ARCHIVE_*")
     return info
 

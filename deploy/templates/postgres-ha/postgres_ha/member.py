@@ -14,8 +14,8 @@ from contextlib import suppress
 
 import psycopg2
 
-from . import archive, consensus, database, etcd, patroni
-from .settings import DATA, Failure, Settings
+from . import archive, consensus, data_directory, database, etcd, patroni
+from .settings import Failure, Settings
 from .upkeep import PRIMARY_KEY, Upkeep
 
 POLL_SECONDS = 0.1
@@ -24,7 +24,7 @@ PASSWORD_KEY = "password"
 
 
 def run(settings: Settings) -> None:
-    _check_version(settings)
+    data_directory.prepare(settings.version)
     archive.write_config(settings)
 
     # The exception of `sys.exit` ends any wait, and the `finally` blocks stop the programs.
@@ -37,16 +37,6 @@ def run(settings: Settings) -> None:
     finally:
         store.terminate()
         store.wait()
-
-
-def _check_version(settings: Settings) -> None:
-    version_file = DATA / "PG_VERSION"
-    stored = version_file.read_text().strip() if version_file.exists() else ""
-    if stored and stored != settings.version:
-        raise Failure(
-            f"the data is from PostgreSQL {stored}, but the image has {settings.version}: set "
-            f"POSTGRES_VERSION={stored}, and upgrade with an export to a new stack"
-        )
 
 
 def _wait_for_password(member: str, store: subprocess.Popen[bytes]) -> str:

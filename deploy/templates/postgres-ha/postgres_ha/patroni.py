@@ -121,7 +121,8 @@ def status_if(condition: str) -> dict[str, Any] | None:
 def primary_status() -> dict[str, Any] | None:
     """Returns this member's status if it has the leader's lock, and its promotion is complete."""
     status = status_if("/primary")
-    return status if status and status["role"] == "primary" else None
+    # The timeline is missing while Patroni cannot query the server.
+    return status if status and status["role"] == "primary" and "timeline" in status else None
 
 
 def find_primary() -> str | None:

@@ -7,6 +7,7 @@ setting too, so the new databases stay closed until the import has seen the dump
 import re
 import subprocess
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from typing import BinaryIO
 
 from psycopg2.extensions import cursor as Cursor
@@ -20,6 +21,7 @@ CLOSED = 0
 UNLIMITED = -1
 END_OF_DUMP = b"-- PostgreSQL database cluster dump complete"
 CHUNK_BYTES = 64 * 1024
+TAIL_BYTES = 256
 INTERNAL_ROLE = re.compile(f"(CREATE|ALTER) ROLE ({'|'.join(database.INTERNAL_ROLES)})[ ;]".encode())
 
 
@@ -56,15 +58,14 @@ def load(dump: BinaryIO, app_password: str) -> None:
     environment = database.client_environment(host)
     psql = ["psql", "--no-psqlrc", "--quiet", "--output=/dev/null", "--set=ON_ERROR_STOP=1"]
     tail = b""
-    with subprocess.Popen(psql, env=environment, stdin=subprocess.PIPE, bufsize=0) as client:
-        try:
-            while chunk and client.stdin:
-                client.stdin.write(chunk)
-                tail = (tail + chunk)[-2 * len(END_OF_DUMP) :]
-                chunk = dump.read(CHUNK_BYTES)
-        except BrokenPipeError:
-            tail = b""
-    if client.returncode != 0 or END_OF_DUMP not in tail:
+    client = subprocess.Popen(psql, env=environment, stdin=subprocess.PIPE)
+    # psql closes the pipe at its first error.
+    with suppress(BrokenPipeError), client:
+        while chunk and client.stdin:
+            client.stdin.write(chunk)
+            tail = (tail + chunk)[-TAIL_BYTES:]
+            chunk = dump.read(CHUNK_BYTES)
+    if client.wait() != 0 or END_OF_DUMP not in tail:
         raise Failure("the import is incomplete: install a new stack, and repeat the import there")
 
     # A dump has no statistics for the query planner.

@@ -13,7 +13,7 @@ from typing import Any, NoReturn
 
 import psycopg2
 
-from . import archive, consensus, database, etcd, patroni
+from . import archive, consensus, data_directory, database, etcd, patroni
 from .settings import RUN, Failure, Settings
 
 READY = RUN / "ready"
@@ -62,6 +62,9 @@ class Upkeep:
             except TRANSIENT_ERRORS as error:
                 # Patroni logs the cause, which is usually a start or a failover.
                 logging.debug("failed to examine the member: %s", error)
+            except Exception:
+                # An unexpected response is no reason to stop a database.
+                logging.exception("failed to examine the member")
             time.sleep(INTERVAL_SECONDS)
 
     def back_up(self) -> NoReturn:
@@ -78,7 +81,7 @@ class Upkeep:
                     is_new_primary = False
                 set_problem("backup", False)
                 delay = BACKUP_CHECK_SECONDS if not is_new_primary else BACKUP_RETRY_SECONDS
-            except TRANSIENT_ERRORS as error:
+            except Exception as error:
                 logging.error("failed to back up: %s", error)
                 set_problem("backup", True)
                 delay = BACKUP_RETRY_SECONDS
@@ -93,6 +96,7 @@ class Upkeep:
         archive.back_up_if_due(is_forced=is_new_primary and etcd.get(FAILOVER_KEY) is not None)
 
     def _tend_primary(self, status: dict[str, Any]) -> None:
+        data_directory.mark_complete()
         member = self.settings.member
         term = (status["postmaster_start_time"], status["timeline"])
         if term != self.term:
@@ -129,29 +133,30 @@ class Upkeep:
         set_problem("archive", False)
         set_problem("failover", False)
 
-        status = patroni.status_if(f"/replica?lag={MAX_LAG}")
-        is_following = status is not None and status.get("replication_state") == "streaming"
+        status = patroni.status_if("/replica")
+        is_streaming = status is not None and status.get("replication_state") == "streaming"
+        if is_streaming:
+            data_directory.mark_complete()
+
+        is_following = is_streaming and patroni.status_if(f"/replica?lag={MAX_LAG}") is not None
         set_problem("lag", not is_following)
         # An update stops the next member once this one is ready, so it must be able to take over.
-        if is_following and patroni.status_if("/quorum"):
+        if is_following and not READY.exists() and patroni.status_if("/quorum"):
             READY.touch()
 
         # A client can connect in the moment before the nodes learn of a demotion. A pool would keep
         # that read-only connection.
         with database.connect() as cursor:
             database.disconnect_applications(cursor, only_on_replica=True)
-        if not is_following:
-            self._copy_again_if_stuck()
+        if status and not is_streaming:
+            _copy_again_if_stuck(status["xlog"])
 
-    def _copy_again_if_stuck(self) -> None:
-        """Replaces the data of a replica that needs a part of the log that the primary has removed."""
-        status = patroni.status_if("/replica")
-        if not status or status.get("replication_state") == "streaming":
+
+def _copy_again_if_stuck(log: dict[str, int | None]) -> None:
+    """Replaces the data of a replica that needs a part of the log that the primary has removed."""
+    position = max(log["received_location"] or 0, log["replayed_location"] or 0)
+    with database.connect(database.primary()) as cursor:
+        if not position or database.has_log_from(cursor, position):
             return
-
-        position = max(status["xlog"]["received_location"], status["xlog"]["replayed_location"])
-        with database.connect(database.primary()) as cursor:
-            if not position or database.has_log_from(cursor, position):
-                return
-        logging.warning("the primary no longer has the log that this member needs: copying its data")
-        patroni.request("/reinitialize", {})
+    logging.warning("the primary no longer has the log that this member needs: copying its data")
+    patroni.request("/reinitialize", {})
