@@ -22,9 +22,10 @@ use crate::SendError;
 const TIMEOUT: Duration = Duration::from_secs(12);
 /// Maximum length of a subject in bytes.
 const MAX_SUBJECT_LEN: usize = 160;
-/// Replies that are caused by the content of a message (RFC 5321, section 4.2.3). Any other failure,
-/// such as a locked account, may end, so it is retried.
-const PERMANENT_REPLIES: [u16; 2] = [552, 554];
+/// The reply to a message that is too large (RFC 5321, section 4.2.3). Any other failure may end, so
+/// it is retried. That includes 554, which Amazon SES sends until the sender is verified:
+/// <https://repost.aws/knowledge-center/ses-554-400-message-rejected-error>.
+const MESSAGE_TOO_LARGE: u16 = 552;
 
 /// Error returned for settings with which no email can be sent.
 #[derive(Debug, thiserror::Error)]
@@ -91,7 +92,7 @@ pub(crate) async fn send(
         ));
     };
     result.map(drop).map_err(|error| match error.status().map(u16::from) {
-        Some(reply) if PERMANENT_REPLIES.contains(&reply) => SendError::Rejected(error.to_string()),
+        Some(MESSAGE_TOO_LARGE) => SendError::Rejected(error.to_string()),
         _ if is_handshake_failure(&error) => SendError::Unavailable(format!(
             "{error}; add the CA that issued the server's certificate with --ca-file. A self-signed \
              certificate must not be marked as a CA"
