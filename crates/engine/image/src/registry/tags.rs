@@ -9,7 +9,9 @@ use crate::error::{ImageError, Limit, Result};
 use crate::json::{MAX_JSON_SIZE, parse_json};
 
 /// Maximum number of tags in a repository.
-const MAX_TAGS: usize = 10_000;
+const MAX_TAGS: usize = 100_000;
+/// Maximum number of requests for one list. A page usually has at least 100 tags.
+const MAX_PAGES: usize = 1_000;
 
 #[derive(Deserialize)]
 struct TagPage {
@@ -36,7 +38,7 @@ impl Registry {
 
         let mut tags: Vec<String> = Vec::new();
         let mut query = String::new();
-        while tags.len() <= MAX_TAGS {
+        for _ in 0..MAX_PAGES {
             let request = self.http.get(format!("{}/tags/list{query}", self.url));
             let response = self.send(request.timeout(self.request_timeout)).await?;
             let next = next_query(response.url(), response.headers());
@@ -49,12 +51,13 @@ impl Registry {
                 ImageRef::parse(&format!("{}:{tag}", self.reference.familiar_name()))?;
             }
 
-            let next = next.filter(|_| !page.is_empty());
+            // Only a missing link ends the list, because a page may have any number of tags:
+            // https://github.com/opencontainers/distribution-spec/blob/main/spec.md#listing-tags
             tags.extend(page);
             match next {
+                _ if tags.len() > MAX_TAGS => break,
                 Some(next) => query = format!("?{next}"),
-                None if tags.len() <= MAX_TAGS => return Ok(tags),
-                None => break,
+                None => return Ok(tags),
             }
         }
 

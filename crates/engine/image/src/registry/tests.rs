@@ -91,17 +91,18 @@ async fn tag_list_follows_an_opaque_cursor() {
     let image = ImageRef::parse(&format!("{}/app:1", listener.local_addr().unwrap())).unwrap();
     tokio::spawn(async move {
         drop(listener.accept().await.unwrap());
-        for _ in 0..2 {
+        for _ in 0..3 {
             let mut stream = BufReader::new(listener.accept().await.unwrap().0);
             let mut request = String::new();
             while stream.read_line(&mut request).await.unwrap() > 2 {}
 
-            let (link, tag) = match request.split(' ').nth(1).unwrap() {
-                "/v2/app/tags/list" => ("link: <?last=uk%2FD72>; rel=\"next\"\r\n", "1"),
-                "/v2/app/tags/list?last=uk%2FD72" => ("", "2"),
-                _ => ("", "wrong-cursor"),
+            let (link, tags) = match request.split(' ').nth(1).unwrap() {
+                "/v2/app/tags/list" => ("link: <?last=uk%2FD72>; rel=\"next\"\r\n", r#"["1"]"#),
+                "/v2/app/tags/list?last=uk%2FD72" => ("link: <?last=x>; rel=\"next\"\r\n", "[]"),
+                "/v2/app/tags/list?last=x" => ("", r#"["2"]"#),
+                _ => ("", r#"["wrong-cursor"]"#),
             };
-            let response = format!("HTTP/1.0 200 OK\r\n{link}\r\n{{\"tags\":[\"{tag}\"]}}");
+            let response = format!("HTTP/1.0 200 OK\r\n{link}\r\n{{\"tags\":{tags}}}");
             stream.write_all(response.as_bytes()).await.unwrap();
         }
     });
