@@ -44,11 +44,16 @@ impl Loki {
         let standard = standard.into_iter().filter_map(|(name, value)| Some((name, value?)));
         let custom = origin.external_labels.iter().chain(&origin.log.attributes);
         let labels = standard.chain(custom.map(|(name, value)| (name.as_str(), value)));
-        let labels = labels.map(|(name, value)| {
-            (name.replace(|c: char| !c.is_ascii_alphanumeric(), "_"), value.clone())
-        });
+        let labels = labels.map(|(name, value)| (label_name(name), value.clone()));
         Self { labels: labels.collect(), last_time: 0 }
     }
+}
+
+/// Converts `name` to the syntax of Prometheus. Loki rejects a batch with any other label:
+/// <https://github.com/grafana/loki/blob/main/docs/sources/get-started/labels/_index.md>.
+fn label_name(name: &str) -> String {
+    let name = name.replace(|c: char| !c.is_ascii_alphanumeric(), "_");
+    if name.starts_with(|c: char| c.is_ascii_digit()) { format!("_{name}") } else { name }
 }
 
 impl Encoder for Loki {

@@ -71,6 +71,14 @@ fn gelf_splits_large_datagrams() {
 }
 
 #[test]
+fn loki_label_does_not_start_with_a_digit() {
+    let mut origin = origin();
+    origin.log.attributes.insert("2fa.mode".into(), "on".into());
+    let text = text(&loki::Loki::new(&origin).encode(&[line(b"a")]).unwrap());
+    assert!(text.contains(r#""_2fa_mode":"on""#), "{text}");
+}
+
+#[test]
 fn loki_gives_repeated_lines_distinct_times() {
     let text = text(&loki::Loki::new(&origin()).encode(&[line(b"a"), line(b"a")]).unwrap());
     assert!(text.contains(r#""values":[["2000001000","a"],["2000001001","a"]]"#), "{text}");
