@@ -5,6 +5,7 @@ mod generated;
 mod pages;
 mod sign_in;
 mod sites;
+mod snapshots;
 mod stacks;
 mod templates;
 
