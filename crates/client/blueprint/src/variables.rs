@@ -175,9 +175,10 @@ impl<'a> Variables<'a> {
         }
 
         let (key, claims) = argument.split_once(':').unwrap_or((argument, ""));
-        let key = match key {
-            "" => self.generated.add(&format!("{purpose}_key"), Kind::Hex { length: 64 })?,
-            name => self.variable(name)?.unwrap_or_default(),
+        // Dokploy would sign with the name of an undefined variable, which is public.
+        let key = match self.variable(key)? {
+            Some(value) => value,
+            None => self.generated.add(&format!("{purpose}_key"), Kind::Hex { length: 64 })?,
         };
         let key = self.generated.find(&key);
         let key =
