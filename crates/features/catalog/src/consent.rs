@@ -3,6 +3,7 @@
 
 use swarm_access::error::ApiError;
 use swarm_api::ServiceSpec;
+use swarm_api::mount::Type;
 use swarm_api::policy::PermissionKind;
 use swarm_rpc::TemplateNeed;
 use swarm_spec::permission::{Need, restricted_network_setting, service_needs};
@@ -58,8 +59,10 @@ pub fn missing(stack: &ConvertedStack, hosts: &[String], allow: &[String]) -> Ve
 }
 
 fn needs_of_service(spec: &ServiceSpec, hosts: &[String]) -> Vec<(PermissionKind, String)> {
-    let mut needs = Vec::new();
-    for Need { permission, setting } in service_needs(spec) {
+    let mut spec = spec.clone();
+    let mut needs = take_bind_mounts(&mut spec);
+
+    for Need { permission, setting } in service_needs(&spec) {
         let kind = match permission.kind {
             // Without a policy, there is no quota that these could evade.
             PermissionKind::Limits => continue,
@@ -81,6 +84,18 @@ fn needs_of_service(spec: &ServiceSpec, hosts: &[String]) -> Vec<(PermissionKind
         }
     }
     needs
+}
+
+/// Removes the bind mounts, and describes each by its source. A policy names only the target, which
+/// the template chooses freely.
+fn take_bind_mounts(spec: &mut ServiceSpec) -> Vec<(PermissionKind, String)> {
+    let container = spec.task.as_mut().and_then(|task| task.container.as_mut());
+    let Some(container) = container else { return Vec::new() };
+
+    let binds = container.mounts.extract_if(.., |mount| mount.r#type() == Type::Bind);
+    binds
+        .map(|mount| (PermissionKind::HostAccess, format!("the node's {}", mount.source)))
+        .collect()
 }
 
 #[cfg(test)]
