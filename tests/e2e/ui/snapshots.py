@@ -32,9 +32,9 @@ def rehearse(page):
     editor.fill(editor.input_value().replace("sleep 1000", "sleep 2000"))
     click(page, "Preview changes", "Rehearse")
     expect(page.locator("#rehearsal")).to_contain_text("The rehearsal succeeded")
-    expect(page.locator(".stack-status")).to_contain_text("revision 1")
+    expect(page.locator(".stack-status")).to_contain_text("revision 2")
     click(page, "Deploy")
-    expect(page.locator("#toast")).to_contain_text("Deployed revision 2")
+    expect(page.locator("#toast")).to_contain_text("Deployed revision 3")
 
 
 def clone(page):

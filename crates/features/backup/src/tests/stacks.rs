@@ -211,6 +211,8 @@ async fn copy_on_a_node_that_is_down_never_expires() {
 
     fixture.restore(context, "").await.unwrap();
 
+    let stack = context.store.view().by_name::<Stack>("shop").cloned().unwrap();
+    assert_eq!(stack.revisions[1].action, "restore of a backup", "although the specs are the same");
     let volume = stored(context, "shop_data");
     assert_ne!(volume.node_id, "a");
     assert!(volume.retained.iter().any(|copy| copy.node_id == "a" && !copy.can_expire()));

@@ -287,6 +287,7 @@ fn restore_snapshot(
         return Err(ApiError::Invalid("specify either a revision or a snapshot".into()));
     }
     let (snapshot, manifest) = snapshot::restore::exchange_data(writer, &request.snapshot)?;
+    writer.replaces_data = true;
     let origin = restore(writer, request, snapshot.revision, &manifest)?;
 
     // Every service gets new tasks, for which the client must wait.

@@ -78,7 +78,7 @@ pub fn record(
     let had_services = members::<Service>(before, writer.stack).next().is_some();
     let was_removed = !had_services && !current.services.is_empty();
 
-    if has_changed || is_retry || was_removed {
+    if has_changed || is_retry || was_removed || writer.replaces_data {
         if let Some(replaced) = stack.revisions.last_mut() {
             replaced.outcome = replaced.outcome.take().map(|outcome| outcome.replaced(now));
         }

@@ -31,6 +31,8 @@ pub struct StackWriter<'a> {
     pub update_snapshots: Option<u32>,
     /// The changes to the stored variables, which are applied after the revision is recorded.
     pub variables: VariableChanges,
+    /// Whether the volumes get other data, so that the outcome of the latest revision no longer applies.
+    pub replaces_data: bool,
     pub services: Vec<AppliedService>,
     pub warnings: Vec<String>,
     last_id_index: usize,
@@ -51,6 +53,7 @@ impl<'a> StackWriter<'a> {
             manifest_id: context.nth_new_id(MANIFEST_ID_INDEX),
             update_snapshots: None,
             variables: VariableChanges::default(),
+            replaces_data: false,
             services: Vec::new(),
             warnings: Vec::new(),
             last_id_index: MANIFEST_ID_INDEX,
