@@ -24,6 +24,9 @@ use crate::image::{self, ImageError, PinnedImage, image_mut, registry, transfer}
 use crate::stack::list_services;
 use crate::{Client, call};
 
+/// Tag of the images that an admin builds for a clone or a rehearsal.
+const CLONE_TAG: &str = "swarm-clone";
+
 /// The `build` section of a service.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceBuild {
@@ -93,6 +96,11 @@ fn spec_mut(stack: &mut StackSpec, index: usize) -> Option<&mut ServiceSpec> {
 /// The party that controls the Dockerfiles of a stack.
 pub enum BuildAuthor {
     Admin,
+    /// An admin who builds for a clone or a rehearsal of `stack`. The names in the Compose file must
+    /// keep referring to the images of production.
+    AdminOfClone {
+        stack: String,
+    },
     /// The client itself, which is an operator of `stack`.
     Operator {
         stack: String,
@@ -102,11 +110,12 @@ pub enum BuildAuthor {
 }
 
 impl BuildAuthor {
-    /// Returns the name that replaces that of the Compose file, unless the author is an admin. Only
+    /// Returns the name that replaces that of the Compose file, unless an admin deploys. Only
     /// this stack owns it, because stack names cannot contain a slash.
     fn image_name(&self, build: &ServiceBuild) -> Option<String> {
         let (stack, tag) = match self {
             Self::Admin => return None,
+            Self::AdminOfClone { stack } => (stack, CLONE_TAG),
             Self::Operator { stack } => (stack, OPERATOR_TAG),
             Self::Repository(restriction) => (&restriction.stack, REPOSITORY_TAG),
         };
@@ -117,7 +126,7 @@ impl BuildAuthor {
     /// selected the source.
     fn is_trusted(&self) -> bool {
         match self {
-            Self::Admin => true,
+            Self::Admin | Self::AdminOfClone { .. } => true,
             Self::Operator { .. } => false,
             Self::Repository(restriction) => restriction.is_trusted,
         }
@@ -137,6 +146,10 @@ impl StackBuilds<'_> {
     /// Rejects the options that the restriction excludes, and returns warnings for those that have
     /// no effect under it.
     pub(super) fn check(&self) -> Result<Vec<String>, DeployError> {
+        if matches!(self.author, BuildAuthor::AdminOfClone { .. }) {
+            return Ok(Vec::new());
+        }
+
         let mut warnings = Vec::new();
         for build in self.services {
             let Some(name) = self.author.image_name(build) else { continue };
@@ -266,7 +279,9 @@ impl StackBuilds<'_> {
 
         let restriction = match &self.author {
             BuildAuthor::Repository(restriction) => Some(restriction),
-            BuildAuthor::Admin | BuildAuthor::Operator { .. } => None,
+            BuildAuthor::Admin
+            | BuildAuthor::AdminOfClone { .. }
+            | BuildAuthor::Operator { .. } => None,
         };
         let request = ImageBuild {
             client: self.client,

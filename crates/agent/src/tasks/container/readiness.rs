@@ -6,13 +6,13 @@
 mod request;
 
 use std::future::pending;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::join_all;
 use hyper::StatusCode;
-use swarm_api::readiness::{ContainerPort, TLS_REQUIRED, format_ports, parse_ports};
+use swarm_api::readiness::{ContainerPort, TLS_REQUIRED, URL_LABEL, format_ports, parse_ports};
 use swarm_api::time::to_std_or;
 use swarm_api::{ReadinessCheck, ReadinessRequest, ReadinessResult, defaults, duration};
 use swarm_engine::HealthState;
@@ -238,10 +238,22 @@ impl ContainerController {
     }
 
     async fn connect_to_task(&self, port: u32) -> Option<TcpStream> {
-        let address = SocketAddr::new(self.ingress_address()?, port.try_into().ok()?);
+        let address = SocketAddr::new(self.request_address()?, port.try_into().ok()?);
         let created = self.node.networks.run_in_sandbox(self.task.id(), TcpSocket::new_v4).await;
         let socket = created.ok()?.ok()?;
         timeout(RESPONSE_TIMEOUT, socket.connect(address)).await.ok()?.ok()
+    }
+
+    /// A task that does not serve its routes, as in a rehearsal, is not in the ingress network.
+    fn request_address(&self) -> Option<IpAddr> {
+        let is_unserved = self.task.container().is_some_and(|c| c.labels.contains_key(URL_LABEL));
+        let address = self.ingress_address();
+        if address.is_some() || !is_unserved {
+            return address;
+        }
+
+        let own = self.networks().iter().find_map(|network| network.address.parse().ok());
+        Some(own.unwrap_or(Ipv4Addr::LOCALHOST.into()))
     }
 
     fn ingress_address(&self) -> Option<IpAddr> {

@@ -136,6 +136,7 @@ impl CloneFlags {
             no_build: self.no_build,
             with_registry_auth: self.with_registry_auth,
             image_stack: self.image_stack(client).await?,
+            is_for_clone: true,
         };
         let request = ApplyStackRequest { spec: Some(spec), ..request };
         let mut request = preparation.run(client, request, &builds).await?;
@@ -143,7 +144,8 @@ impl CloneFlags {
         Ok(request)
     }
 
-    /// Returns the stack whose images an operator builds. The clone has no policy before it exists.
+    /// Returns the prefix of the built images. An operator needs the parent's, because the clone has no
+    /// policy before it exists. The clone's name keeps the builds of two pull requests apart.
     async fn image_stack(&self, client: &Client) -> Result<String> {
         let response = call!(client, get_cluster, GetClusterRequest {})?;
         let operator = response.caller.filter(|caller| caller.role() == ClientRole::Operator);
@@ -151,7 +153,7 @@ impl CloneFlags {
 
         let stacks = operator.iter().flat_map(|operator| &operator.stacks).map(String::as_str);
         let parent = parent_among(stacks.filter(|stack| policies.contains_key(*stack)), &self.name);
-        Ok(parent.unwrap_or(&self.name).to_owned())
+        Ok(parent.map_or_else(|| self.name.clone(), |parent| format!("{parent}/{}", self.name)))
     }
 }
 

@@ -139,6 +139,7 @@ impl DeployFlags {
             no_build: self.no_build,
             with_registry_auth: self.with_registry_auth,
             image_stack: spec.name.clone(),
+            is_for_clone: self.rehearse.to_spec().is_some(),
         };
         let request =
             ApplyStackRequest { spec: Some(spec), prune: self.prune, ..Default::default() };
@@ -158,8 +159,11 @@ pub struct Preparation<'a> {
     pub resolve_image: ResolveImage,
     pub no_build: bool,
     pub with_registry_auth: bool,
-    /// The stack whose policy applies to the builds of an operator.
+    /// Prefix of the names of built images, unless those of the Compose file apply. For an operator, it
+    /// starts with the stack whose policy allows the build.
     pub image_stack: String,
+    /// Whether the images are for a clone or a rehearsal.
+    pub is_for_clone: bool,
 }
 
 impl Preparation<'_> {
@@ -180,6 +184,8 @@ impl Preparation<'_> {
             && is_operator(client).await.map_err(|error| client.convert_error(error))?;
         let author = if is_restricted {
             BuildAuthor::Operator { stack: self.image_stack.clone() }
+        } else if self.is_for_clone {
+            BuildAuthor::AdminOfClone { stack: self.image_stack.clone() }
         } else {
             BuildAuthor::Admin
         };

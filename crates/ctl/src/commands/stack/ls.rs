@@ -8,11 +8,12 @@ use swarm_rpc::{ListStacksRequest, StackSummary};
 
 use crate::client::{Client, call};
 use crate::natural_sort::natural_cmp;
+use crate::output::format_time;
 use crate::output::listing::{Column, ListFlags, Listing};
 use crate::output::record::Record;
 
 /// Further columns if any stack is a clone.
-const CLONE_COLUMNS: &[Column] = &[("CLONE OF", "CloneOf"), ("EXPIRES", "ExpiresAt")];
+const CLONE_COLUMNS: &[Column] = &[("CLONE OF", "CloneOf"), ("EXPIRES", "_Expires")];
 /// Further columns if any stack follows a repository.
 const SYNC_COLUMNS: &[Column] = &[("SYNC", "Sync"), ("COMMIT", "_Commit"), ("DRIFT", "_Drift")];
 const COLUMNS: &[Column] = &[("NAME", "Name"), ("SERVICES", "Services"), ("DEPLOYMENT", "Result")];
@@ -52,6 +53,12 @@ fn row(stack: StackSummary) -> Record {
         stack;
     let clone = clone_state.unwrap_or_default();
     let expires_at = clone.expires_at.map(|time| rfc3339(Some(&time))).unwrap_or_default();
+    let expires = match clone.expires_at.map(|time| time.seconds) {
+        None => String::new(),
+        // A removal sets the time to the epoch.
+        Some(0) => "now".to_owned(),
+        Some(seconds) => format_time(seconds),
+    };
     let latest = latest.unwrap_or_default();
     let state = follow.as_ref().map_or("", |follow| follow.state().as_str());
     let status = follow.and_then(|follow| follow.status).unwrap_or_default();
@@ -75,6 +82,7 @@ fn row(stack: StackSummary) -> Record {
         .set("Error", status.problem().unwrap_or_default())
         .set("CloneOf", clone.source())
         .set("ExpiresAt", expires_at)
+        .set("_Expires", expires)
         .set("_Commit", short_commit(&status.applied_commit))
         .set("_Drift", drift)
 }

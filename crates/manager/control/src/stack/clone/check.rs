@@ -79,7 +79,7 @@ pub(super) fn check_service(view: &View, service: &Service) -> Result<(), ApiErr
     }
     let reason = format!(
         "a clone cannot have {}: change the clone with 'swarmctl stack clone' instead",
-        describe(&removed)
+        describe(&removed, "--allow")
     );
     Err(isolation.rejection(service.name(), &reason))
 }

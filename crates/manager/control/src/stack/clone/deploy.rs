@@ -8,7 +8,7 @@ use swarm_api::stack_clone::{Scrub, scrub_job};
 use swarm_raft_store::View;
 use swarm_rpc::prelude::*;
 
-use super::isolation::describe;
+use super::isolation::{Removed, describe};
 use super::rename::Renaming;
 use super::{check, declaration, plan, running, scrub, variables, volumes};
 use crate::context::ControlContext;
@@ -75,8 +75,7 @@ pub async fn apply(
     let context = context_in_clone(context, &source_view, &name, &state, stored.is_none())?;
     let mut change = CloneChange {
         variables: variables::inherited(&source_view, state.source()),
-        warning: (!removed.is_empty())
-            .then(|| format!("left out of the clone: {}", describe(&removed))),
+        warning: warn_about(removed, &state),
         snapshot: None,
         name,
         stored,
@@ -90,6 +89,16 @@ pub async fn apply(
         change.snapshot = Some(take::take(&context.as_admin(), &source, Cause::Clone).await?);
     }
     apply_spec(&context, request, phase, Some(&change)).await
+}
+
+fn warn_about(mut removed: Vec<Removed>, state: &StackClone) -> Option<String> {
+    let mut flag = "--allow";
+    // No rehearsal needs routes, ports, schedules or backups.
+    if state.is_rehearsal() {
+        removed.retain(Removed::affects_start);
+        flag = "--rehearse-allow";
+    }
+    (!removed.is_empty()).then(|| format!("left out of the clone: {}", describe(&removed, flag)))
 }
 
 fn decide_state(

@@ -32,25 +32,41 @@ const PROXY_LABELS: [&str; 2] = ["traefik.", "caddy"];
 pub struct Removed {
     /// The setting, as a noun phrase.
     pub setting: String,
-    /// The option of `stack clone` that permits it, if there is one.
-    pub option: Option<String>,
+    pub remedy: Remedy,
+}
+
+/// The option that permits a setting.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Remedy {
+    None,
+    Host,
+    Allow(Allowance),
 }
 
 impl Removed {
     pub fn always(setting: impl Into<String>) -> Self {
-        Self { setting: setting.into(), option: None }
+        Self { setting: setting.into(), remedy: Remedy::None }
     }
 
     pub fn unless(setting: impl Into<String>, allowance: &Allowance) -> Self {
-        Self { setting: setting.into(), option: Some(format!("--allow {allowance}")) }
+        Self { setting: setting.into(), remedy: Remedy::Allow(allowance.clone()) }
+    }
+
+    /// Returns whether a service may fail to start without the setting.
+    pub fn affects_start(&self) -> bool {
+        matches!(
+            self.remedy,
+            Remedy::None | Remedy::Allow(Allowance::Egress | Allowance::Network(_))
+        )
     }
 }
 
-/// Returns a list of `settings` for a message, each with the option that permits it.
-pub fn describe(settings: &[Removed]) -> String {
-    let describe_one = |removed: &Removed| match &removed.option {
-        Some(option) => format!("{} (needs {option})", removed.setting),
-        None => removed.setting.clone(),
+/// Returns a list of `settings` for a message, each with its remedy. `flag` takes an allowance.
+pub fn describe(settings: &[Removed], flag: &str) -> String {
+    let describe_one = |Removed { setting, remedy }: &Removed| match remedy {
+        Remedy::None => setting.clone(),
+        Remedy::Host => format!("{setting} (needs --host)"),
+        Remedy::Allow(allowance) => format!("{setting} (needs {flag} {allowance})"),
     };
     let unique: BTreeSet<String> = settings.iter().map(describe_one).collect();
     Vec::from_iter(unique).join(", ")

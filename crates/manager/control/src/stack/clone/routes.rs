@@ -7,7 +7,7 @@ use swarm_api::readiness::{self, ContainerPort};
 use swarm_api::service_spec::Mode;
 use swarm_api::{CloneHost, HttpSignIn, ReplicatedMode, RouteScheme, Service, ServiceSpec};
 
-use super::isolation::{Isolation, Removed};
+use super::isolation::{Isolation, Remedy, Removed};
 
 /// Maximum number of ports that replace the routes and published ports in a task's readiness check.
 const MAX_READY_PORTS: usize = 16;
@@ -59,7 +59,7 @@ pub fn isolate(isolation: &Isolation<'_>, spec: &mut ServiceSpec) -> Vec<Removed
             "" => "routes for all hostnames".to_owned(),
             host => format!("routes for {host}"),
         };
-        removed.push(Removed { setting, option: Some("--host".to_owned()) });
+        removed.push(Removed { setting, remedy: Remedy::Host });
     }
 
     for route in spec.routes.iter_mut().filter(|_| isolation.requires_sign_in) {

@@ -130,7 +130,9 @@ pub fn check_complete(view: &View, renaming: Renaming<'_>) -> Result<(), ApiErro
 
         let mounts = original.task_spec().into_iter().flat_map(named_mounts);
         for mount in mounts.filter(|mount| is_persistent(mount)) {
-            if lacks_copy(view, service, &renaming.name(&mount.source), renaming.to) {
+            if lacks_copy(view, service, &renaming.name(&mount.source), renaming.to)
+                && may_exist(view, original, &mount.source)
+            {
                 let name = &mount.source;
                 return Err(ApiError::Conflict(format!(
                     "volume {name} of service {} cannot be copied, because it is no managed volume of \
@@ -146,6 +148,15 @@ pub fn check_complete(view: &View, renaming: Renaming<'_>) -> Result<(), ApiErro
 fn is_persistent(mount: &Mount) -> bool {
     let is_disposable = mount.volume_labels.get(NODE_LOSS_LABEL).is_some_and(|v| v == "recreate");
     is_plain(mount) && mount.volume_driver_opts.is_empty() && !is_disposable
+}
+
+/// Returns whether the volume that `service` mounts as `source` may have data. A node reports a new
+/// volume only some time after a task has created it.
+fn may_exist(view: &View, service: &Service, source: &str) -> bool {
+    let reported = view.all::<Node>().flat_map(|node| &node.volumes).map(|local| &*local.name);
+    let mut names = view.all::<Volume>().map(Volume::name).chain(reported);
+    names.any(|name| find_mount(service, name).is_some_and(|mount| mount.source == source))
+        || view.tasks_by_service(service.id()).any(|task| task.running_since.is_some())
 }
 
 /// Returns whether `service` mounts `source`, which may be a template, and gets no volume of `stack`.

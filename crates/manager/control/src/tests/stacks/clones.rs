@@ -193,6 +193,10 @@ async fn rejected_clone_takes_no_snapshot_and_a_failed_snapshot_leaves_nothing()
 async fn volume_that_cannot_be_copied_is_not_silently_empty() {
     let context = test_context().await;
     deploy(&context, production("app:1")).await.unwrap();
+    handlers::apply(&context, clone_of_shop("before-any-data", |_| {})).await.unwrap();
+
+    // The volume lacks the label of the stack.
+    add_volume(&context, "shop_data").await;
     let apply = async |allow: &[&str]| {
         let allow = allow.iter().map(|text| (*text).to_owned()).collect();
         handlers::apply(&context, clone_of_shop("copy", |spec| spec.allow = allow)).await
@@ -221,6 +225,7 @@ async fn clone_serves_only_after_its_scrub_job_has_completed() {
 
     let job = stored::<Service>(&context, "copy_clone-scrub");
     assert_eq!(job.container().unwrap().args, ["rm /data/users"]);
+    assert!(!swarm_api::one_off::is_one_off(&job.container().unwrap().labels));
     let run = JobRun { iteration: 1, state: RunState::Complete.into(), ..JobRun::default() };
     let complete =
         |job: &mut Service| job.job_status.get_or_insert_default().runs = vec![run.clone()];
