@@ -3,18 +3,21 @@
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use swarm_api::size::format_decimal;
-use swarm_api::{Backup, id};
+use swarm_api::snapshot_ref::Cause;
+use swarm_api::{Backup, SnapshotRef, id};
 use swarm_docker_types::time::rfc3339;
-use swarm_rpc::{BackupStackRequest, ListStackBackupsRequest};
+use swarm_rpc::{BackupStackRequest, ListStackBackupsRequest, RemoveStackSnapshotRequest};
 
+use super::snapshot;
 use crate::client::{Client, call};
 use crate::commands::service::print_warnings;
+use crate::error::interrupted;
 use crate::input::accept::AcceptFlag;
 use crate::output;
 use crate::output::listing::{Column, ListFlags, Listing};
 use crate::output::record::Record;
 
-const COLUMNS: &[Column] = &[("ID", "ID"), ("CREATED", "Created"), ("NOTE", "Note")];
+const COLUMNS: &[Column] = &[("ID", "ID"), ("FINISHED", "Finished"), ("NOTE", "Note")];
 
 /// Subcommands of `swarmctl stack backup`.
 #[derive(Subcommand, Debug)]
@@ -61,8 +64,15 @@ impl CreateFlags {
     async fn run(self, client: &Client) -> Result<()> {
         let client = &self.accept.apply_to(client);
         let LocationFlags { target, stack } = self.location;
-        let request = BackupStackRequest { stack, target: target.unwrap_or_default() };
-        let response = call!(client, backup_stack, request)?;
+        let request =
+            BackupStackRequest { stack: stack.clone(), target: target.unwrap_or_default() };
+        let response = tokio::select! {
+            response = async { call!(client, backup_stack, request) } => response?,
+            _ = tokio::signal::ctrl_c() => {
+                cancel(client, &stack).await?;
+                return Err(interrupted());
+            }
+        };
 
         output::line(format!(
             "created backup {} in {} with {} (size: {}, added: {})",
@@ -75,6 +85,20 @@ impl CreateFlags {
         print_warnings(&response.warnings);
         Ok(())
     }
+}
+
+/// Stops the nodes' uploads, which would not become a backup of the stack without this command.
+async fn cancel(client: &Client, stack: &str) -> Result<()> {
+    let listed = snapshot::ls::fetch(client, stack).await?.into_iter();
+    for SnapshotRef { id, .. } in
+        listed.filter_map(|listed| listed.snapshot).filter(|taken| taken.cause() == Cause::Backup)
+    {
+        let request = RemoveStackSnapshotRequest { stack: stack.to_owned(), snapshot: id };
+        call!(client, remove_stack_snapshot, request)?;
+    }
+
+    output::diagnostic("The backup was canceled");
+    Ok(())
 }
 
 #[derive(Args, Debug)]
@@ -98,10 +122,10 @@ impl LsFlags {
 }
 
 fn row(backup: &Backup) -> Record {
-    let created = backup.created_at.map(|time| output::format_time(time.seconds));
+    let finished = backup.created_at.map(|time| output::format_time(time.seconds));
     Record::new()
         .set("ID", id::short(&backup.id))
-        .set("Created", created.unwrap_or_default())
-        .set("CreatedAt", rfc3339(backup.created_at.as_ref()))
+        .set("Finished", finished.unwrap_or_default())
+        .set("FinishedAt", rfc3339(backup.created_at.as_ref()))
         .set("Note", if backup.other_owner.is_empty() { "" } else { "other cluster" })
 }
