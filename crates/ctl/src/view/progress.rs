@@ -7,9 +7,10 @@ use std::time::Duration;
 use anyhow::{Error, Result, anyhow, bail};
 use clap::Args;
 use swarm_api::Problem;
+use swarm_api::snapshot_ref::Cause;
 use swarm_client::CallError;
 use swarm_client::rollout::{Deadline, Progress, Rollout, Status, WaitError, WaitTarget, Waiter};
-use swarm_rpc::ListProblemsRequest;
+use swarm_rpc::{ListProblemsRequest, ListStackSnapshotsRequest};
 use tokio::time::timeout;
 
 use self::screen::{Screen, ServiceView};
@@ -233,7 +234,10 @@ async fn failure_details(
     let Ok(Ok(response)) = listing.await else { return String::new() };
 
     let mut problems = response.problems;
-    let hint = rollback_hint(tracked, target, &problems);
+    let mut hint = rollback_hint(tracked, target, &problems);
+    if let Some(stack) = target.deployed_stack.as_ref().filter(|_| !hint.is_empty()) {
+        hint.extend(data_rollback_hint(client, stack).await);
+    }
     // A task that finds no node has no log, but its problem has a remedy.
     let is_unplaced = |code: &str| ["service-degraded", "update-pending"].contains(&code);
     problems.retain(|problem| !problem.task_id.is_empty() || is_unplaced(&problem.code));
@@ -257,6 +261,17 @@ async fn failure_details(
         Some(problem) => format!("\n{}{hint}", tails.format(problem)),
         None => hint,
     }
+}
+
+/// Returns the line that offers the stack's latest snapshot, if an update has caused that snapshot.
+async fn data_rollback_hint(client: &Client, stack: &str) -> Option<String> {
+    let request = ListStackSnapshotsRequest { stack: stack.to_owned() };
+    let listing = async { call!(client, list_stack_snapshots, request) };
+    let latest = timeout(DETAILS_TIMEOUT, listing).await.ok()?.ok()?.snapshots.pop()?.snapshot?;
+
+    (latest.cause() == Cause::Update).then(|| {
+        format!("\n    if the update has changed the data, run 'swarmctl stack rollback --data {stack}' instead")
+    })
 }
 
 /// Returns the line that ends the error of a paused update, or nothing for any other failure.

@@ -6,17 +6,17 @@ use anyhow::{Context, Result, bail};
 use clap::Args;
 use swarm_api::SnapshotRef;
 use swarm_api::id::short;
+use swarm_api::snapshot_ref::Cause;
 use swarm_client::stack::StackChange;
 use swarm_docker_types::display::format_ago;
-use swarm_docker_types::time::rfc3339;
-use swarm_rpc::RollbackStackRequest;
 use swarm_rpc::stack_snapshot::State;
+use swarm_rpc::{GetStackRequest, RollbackStackRequest};
 
 use super::change::ChangeFlags;
 use super::{revision_parser, snapshot};
-use crate::client::Client;
-use crate::input;
+use crate::client::{Client, call};
 use crate::input::accept::AcceptFlag;
+use crate::{input, output};
 
 #[derive(Args, Debug)]
 pub struct RollbackFlags {
@@ -77,6 +77,7 @@ impl RollbackFlags {
         let mut snapshots: Vec<SnapshotRef> = taken.filter_map(|listed| listed.snapshot).collect();
 
         let Some(prefix) = &self.snapshot else {
+            check_latest(client, stack, &snapshots).await?;
             return snapshots.pop().with_context(|| {
                 format!(
                     "stack {stack} has no snapshot: to get one before each update, add \
@@ -94,13 +95,39 @@ impl RollbackFlags {
     }
 }
 
+/// Fails if the latest snapshot may have the damage of a failed update, and an earlier one has not. Only
+/// the user knows whether the writes in between are of more value.
+async fn check_latest(client: &Client, stack: &str, snapshots: &[SnapshotRef]) -> Result<()> {
+    let Some((latest, earlier @ [_, ..])) = snapshots.split_last() else { return Ok(()) };
+    let request = GetStackRequest { stack: stack.to_owned(), revision: 0 };
+    let revisions = call!(client, get_stack, request)?.revisions;
+    let has_worked = |snapshot: &SnapshotRef| {
+        revisions.iter().any(|r| r.number == snapshot.revision && r.result().has_worked())
+    };
+
+    if latest.cause() == Cause::Update
+        && !has_worked(latest)
+        && let Some(good) = earlier.iter().rfind(|snapshot| has_worked(snapshot))
+    {
+        bail!(
+            "the latest snapshot is from revision {}, which has not worked: add '--snapshot {}' for \
+             the data of revision {}, or '--snapshot {}' for the latest data",
+            latest.revision,
+            short(&good.id),
+            good.revision,
+            short(&latest.id)
+        );
+    }
+    Ok(())
+}
+
 fn describe_loss(snapshot: &SnapshotRef) -> String {
     let SnapshotRef { id, stack, revision, captured_at, .. } = snapshot;
     format!(
         "Stack {stack} will restart with the code and the data of snapshot {}, from revision \
          {revision}. All writes since {} ({}) will be set aside in a new snapshot",
         short(id),
-        rfc3339(captured_at.as_ref()),
+        output::format_time(captured_at.map_or(0, |time| time.seconds)),
         format_ago(captured_at.as_ref(), SystemTime::now()).to_lowercase()
     )
 }

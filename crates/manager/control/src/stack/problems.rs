@@ -46,7 +46,11 @@ fn check_latest_revision(view: &View, stack: &Stack, report: &mut Report) {
     let Some(failed) = latest.outcome.as_ref().filter(|o| o.result().is_failure()) else { return };
 
     let summary = format!("revision {} {}", latest.number, failed.result().as_str());
-    let next = format!("deploy a correction, or run 'swarmctl stack rollback {}'", stack.name());
+    let mut next =
+        format!("deploy a correction, or run 'swarmctl stack rollback {}'", stack.name());
+    if stack.update_snapshots != 0 {
+        next.push_str(", with --data if the revision has changed the data");
+    }
     let remedy = match view.get::<Service>(Id::new(&failed.service_id)) {
         Some(service) => format!("{}; {next}", remedy_for(view, service, &failed.task_id)),
         None => next,

@@ -170,19 +170,26 @@ async fn wait(context: &ControlContext, stack: &str, id: &str) -> Result<(), Api
     }
 }
 
-/// Removes the snapshots from before updates that exceed the stack's setting.
+/// Removes the snapshots from before updates that exceed the stack's setting. The newest one of a
+/// revision that has worked stays, because attempts to fix a failed update copy only damaged data.
 pub(super) fn prune(
     context: &ControlContext,
     tx: &mut Transaction,
     stack: &Stack,
 ) -> Result<(), ApiError> {
     let view = tx.view().clone();
-    let automatic = all(&view, stack.name()).into_iter().rev().filter(|snapshot| {
-        snapshot.record.cause() == Cause::Update && snapshot.state() != State::Taking
-    });
+    let mut automatic = all(&view, stack.name());
+    automatic.retain(|s| s.record.cause() == Cause::Update && s.state() != State::Taking);
+    automatic.reverse();
 
-    for snapshot in automatic.skip(stack.update_snapshots as usize) {
-        discard(tx, &snapshot, context.clock.now())?;
+    let has_worked =
+        |number: u64| stack.revisions.iter().any(|r| r.number == number && r.result().has_worked());
+    let last_good = automatic.iter().position(|snapshot| has_worked(snapshot.record.revision));
+
+    for (index, snapshot) in automatic.iter().enumerate().skip(stack.update_snapshots as usize) {
+        if Some(index) != last_good {
+            discard(tx, snapshot, context.clock.now())?;
+        }
     }
     Ok(())
 }

@@ -95,6 +95,23 @@ async fn image_changes_only_after_a_snapshot_and_the_newest_are_kept() {
 }
 
 #[tokio::test]
+async fn attempts_to_fix_an_update_do_not_evict_the_last_good_snapshot() {
+    let context = shop_with_data().await;
+    let id = context.store.view().by_name::<Stack>("shop").unwrap().id.clone();
+    let succeed = |stack: &mut Stack| {
+        stack.revisions[0].outcome = Some(DeployOutcome::new(DeployResult::Succeeded));
+    };
+    edit(&context, &id, succeed).await;
+
+    for image in ["app:2", "app:3", "app:4", "app:5"] {
+        update(&context, image, VolumePhase::Succeeded).await.unwrap();
+    }
+
+    let revisions: Vec<u64> = snapshots(&context).await.iter().map(|s| s.revision).collect();
+    assert_eq!(revisions, [1, 3, 4]);
+}
+
+#[tokio::test]
 async fn rollback_exchanges_code_and_data_and_undoes_itself() {
     let context = shop_with_data().await;
     update(&context, "app:2", VolumePhase::Succeeded).await.unwrap();
