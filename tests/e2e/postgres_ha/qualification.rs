@@ -109,11 +109,14 @@ fn problems_are_notified_and_a_stuck_member_is_copied_again() {
     };
 
     let slot = testbed.wait_healthy("db").slot % 3 + 1;
-    let replay = |action: &str| {
-        let psql = format!("swarmctl exec db_postgres.{slot} psql");
-        testbed.shell(&format!("{psql} -c 'SELECT pg_wal_replay_{action}()'")).ok();
+    // Patroni would resume a replay that was paused in SQL.
+    let signal_replay = |signal: &str| {
+        let exec = format!("swarmctl exec db_postgres.{slot}");
+        let query = "SELECT pid FROM pg_stat_activity WHERE backend_type = 'startup'";
+        let pid = testbed.shell(&format!("{exec} psql -Atc \"{query}\"")).ok();
+        testbed.shell(&format!("{exec} sh -c 'kill -{signal} {pid}'")).ok();
     };
-    replay("pause");
+    signal_replay("STOP");
     testbed.s3.disconnect(&testbed.cluster);
     testbed.sql(
         "db",
@@ -125,7 +128,7 @@ fn problems_are_notified_and_a_stuck_member_is_copied_again() {
     wait_for_problem(&testbed, "cannot archive its log");
     wait_for_messages(&[&lag, "cannot archive its log"]);
 
-    replay("resume");
+    signal_replay("CONT");
     testbed.s3.connect(&testbed.cluster);
     eventually_within(TIMEOUT, "both problems are resolved", || {
         let received = webhook.text();
@@ -134,11 +137,16 @@ fn problems_are_notified_and_a_stuck_member_is_copied_again() {
     });
 
     // The member falls so far behind that the primary removes the log which it needs.
+    let members = testbed.cluster.service_containers("db_postgres");
+    testbed.inject("power-off", &members[usize::from(slot) - 1].node);
+    eventually_within(TIMEOUT, "the primary has closed the member's connection", || {
+        match testbed.sql("db", "SELECT count(*) FROM pg_stat_replication") {
+            count if count == "1" => Ok(()),
+            count => Err(count),
+        }
+    });
     let settings = "--pg max_slot_wal_keep_size=16MB --pg wal_keep_size=16MB";
     testbed.exec("db", &format!("patronictl edit-config --force {settings}")).ok();
-    let members = testbed.cluster.service_containers("db_postgres");
-    let node = &members[usize::from(slot) - 1].node;
-    testbed.inject("power-off", node);
     for _ in 0..8 {
         testbed.sql("db", "INSERT INTO large VALUES ('x')");
         testbed.exec("db", "postgres-ha flush").ok();
