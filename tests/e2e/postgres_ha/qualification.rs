@@ -139,11 +139,11 @@ fn problems_are_notified_and_a_stuck_member_is_copied_again() {
     // The member falls so far behind that the primary removes the log which it needs.
     let members = testbed.cluster.service_containers("db_postgres");
     testbed.inject("power-off", &members[usize::from(slot) - 1].node);
-    eventually_within(TIMEOUT, "the primary has closed the member's connection", || {
-        match testbed.sql("db", "SELECT count(*) FROM pg_stat_replication") {
-            count if count == "1" => Ok(()),
-            count => Err(count),
-        }
+    eventually_within(TIMEOUT, "the primary has closed the member's connection", || match testbed
+        .sql("db", "SELECT count(*) FROM pg_stat_replication")
+    {
+        count if count == "1" => Ok(()),
+        count => Err(count),
     });
     let settings = "--pg max_slot_wal_keep_size=16MB --pg wal_keep_size=16MB";
     testbed.exec("db", &format!("patronictl edit-config --force {settings}")).ok();
