@@ -226,15 +226,21 @@ impl ContainerController {
             return fetch_status(stream, request).await;
         }
 
-        // nginx, Apache, Tomcat and Go respond with 400 to a plain request on a port with TLS.
-        let status = fetch_status(stream, request).await?;
-        if status == u32::from(StatusCode::BAD_REQUEST.as_u16())
+        // On a port with TLS, nginx, Apache, Tomcat and Go respond to a plain request with 400. Node.js
+        // and Python close the connection.
+        let sent_at = Instant::now();
+        let status = fetch_status(stream, request).await;
+        let is_rejected = match status {
+            Some(status) => status == u32::from(StatusCode::BAD_REQUEST.as_u16()),
+            None => sent_at.elapsed() < RESPONSE_TIMEOUT,
+        };
+        if is_rejected
             && let Some(stream) = self.connect_to_task(request.port).await
             && task_tls::connect(stream, server_name).await.is_ok()
         {
             return Some(TLS_REQUIRED);
         }
-        Some(status)
+        status
     }
 
     async fn connect_to_task(&self, port: u32) -> Option<TcpStream> {

@@ -66,9 +66,10 @@ fn had_other_value(view: &View, stack: &Stack, variable: &str, value: &str) -> b
 
 fn other_value_error(stack: &str, variable: &str) -> ApiError {
     ApiError::Conflict(format!(
-        "stack {stack} already has another value for the generated variable {variable}: deploy \
-         again without {variable} in the shell and in .env, or replace the value with 'swarmctl \
-         stack variables --env {variable}=VALUE {stack}'"
+        "stack {stack} already has another value for the generated variable {variable}: if \
+         another deployment has just stored that value, deploy again; otherwise unset {variable} in \
+         the shell and in .env, or replace the value with 'swarmctl stack variables --env \
+         {variable}=VALUE {stack}'"
     ))
 }
 
