@@ -120,6 +120,11 @@ def flush_log(cursor: Cursor) -> None:
     raise Failure("the log is not archived yet: see the primary's log, and 'swarmctl doctor'")
 
 
+def has_synchronous_replica(cursor: Cursor) -> bool:
+    cursor.execute("SELECT FROM pg_stat_replication WHERE sync_state = 'quorum' AND state = 'streaming'")
+    return cursor.rowcount > 0
+
+
 def has_log_from(cursor: Cursor, position: int) -> bool:
     """Returns whether a primary still has the segment with a position in its log."""
     # The names are compared without their timelines.

@@ -15,6 +15,7 @@ import psycopg2
 
 from . import archive, consensus, data_directory, database, etcd, patroni
 from .settings import RUN, Failure, Settings
+from .stuck_replica import StuckReplica
 
 READY = RUN / "ready"
 INTERVAL_SECONDS = 2
@@ -51,6 +52,7 @@ class Upkeep:
         # The start time and the timeline with which this member has last recorded itself as primary.
         self.term: tuple[str, int] | None = None
         self.is_promoted = threading.Event()
+        self.stuck_replica = StuckReplica()
 
     def watch(self) -> NoReturn:
         while True:
@@ -137,6 +139,7 @@ class Upkeep:
         is_streaming = status is not None and status.get("replication_state") == "streaming"
         if is_streaming:
             data_directory.mark_complete()
+            self.stuck_replica.reset()
 
         is_following = is_streaming and patroni.status_if(f"/replica?lag={MAX_LAG}") is not None
         set_problem("lag", not is_following)
@@ -146,17 +149,8 @@ class Upkeep:
 
         # A client can connect in the moment before the nodes learn of a demotion. A pool would keep
         # that read-only connection.
-        with database.connect() as cursor:
-            database.disconnect_applications(cursor, only_on_replica=True)
-        if status and not is_streaming:
-            _copy_again_if_stuck(status["xlog"])
-
-
-def _copy_again_if_stuck(log: dict[str, int | None]) -> None:
-    """Replaces the data of a replica that needs a part of the log that the primary has removed."""
-    position = max(log["received_location"] or 0, log["replayed_location"] or 0)
-    with database.connect(database.primary()) as cursor:
-        if not position or database.has_log_from(cursor, position):
-            return
-    logging.warning("the primary no longer has the log that this member needs: copying its data")
-    patroni.request("/reinitialize", {})
+        if status:
+            with database.connect() as cursor:
+                database.disconnect_applications(cursor, only_on_replica=True)
+        if not is_streaming:
+            self.stuck_replica.copy_again_if_stuck()
