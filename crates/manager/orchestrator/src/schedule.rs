@@ -43,13 +43,14 @@ pub(crate) fn schedule_pending(
             continue;
         }
 
-        // Only tasks of the current spec version wait for dependencies.
         let service = pass.service(service_id);
-        let current_version = service.map(|service| service.spec_version);
         let wait_reason = service.and_then(|service| depends_on::wait_reason(pass, service));
+        let released = service
+            .filter(|_| wait_reason.is_some())
+            .map(|service| depends_on::ReleasedVersions::new(pass, service));
         for task in pending_tasks(pass, service_id) {
             if let Some(reason) = &wait_reason
-                && current_version == Some(task.spec_version)
+                && released.as_ref().is_some_and(|versions| !versions.contains(task.spec_version))
             {
                 pass.set_observed_state(task.id(), TaskState::Pending, reason);
             } else {

@@ -4,6 +4,8 @@
 //! An *ordering-only* dependency is awaited for a limited time, after which the tasks start anyway.
 //! Other dependencies are awaited indefinitely.
 
+use std::collections::BTreeSet;
+
 use swarm_api::service_spec::Mode;
 use swarm_api::time::UnixTime;
 use swarm_api::{Dependency, DependencyCondition, RunState, Service, Task, TaskState, defaults};
@@ -30,6 +32,29 @@ pub(crate) fn is_blocked(service: &Service) -> bool {
 /// Returns a status message for the first unmet dependency, if any.
 pub(crate) fn wait_reason(pass: &Pass<'_>, service: &Service) -> Option<String> {
     if is_blocked(service) { first_unmet(pass, service) } else { None }
+}
+
+/// The earlier spec versions of a blocked service whose tasks may start. A version that was replaced
+/// while it waited is not among them, because its migration may have failed.
+pub(crate) struct ReleasedVersions {
+    met: Option<u64>,
+    /// The versions that have had a task on a node, which includes those without dependencies.
+    placed: BTreeSet<u64>,
+}
+
+impl ReleasedVersions {
+    pub(crate) fn new(pass: &Pass<'_>, service: &Service) -> Self {
+        let earlier = pass.tasks_of_service(service.id()).filter(|t| !has_current_spec(service, t));
+        let placed = earlier.filter(|t| t.node_id().is_some() && t.state() > TaskState::Pending);
+        Self {
+            met: service.dependencies_met_version,
+            placed: placed.map(|task| task.spec_version).collect(),
+        }
+    }
+
+    pub(crate) fn contains(&self, version: u64) -> bool {
+        self.met == Some(version) || self.placed.contains(&version)
+    }
 }
 
 /// Requests a pass at the time when the service stops waiting for the dependencies that only order

@@ -73,6 +73,36 @@ fn update_waits_for_dependency_job_to_complete() {
     assert!(world.active_tasks("web").iter().all(|t| !before.contains(&t.id)));
 }
 
+#[test]
+fn waiting_task_does_not_start_when_its_service_is_updated() {
+    let mut world = World::new(&["a"]);
+    world.create_service("migrate", 1, as_job);
+    world.create_service("web", 1, depends_on("migrate", DependencyCondition::ServiceCompleted));
+    world.converge();
+    world.set_image("web", "app:2");
+    world.advance_secs(60);
+    assert_eq!(world.running_count("web"), 0);
+
+    world.complete_running_tasks("migrate");
+    world.advance_secs(60);
+    assert_eq!(world.running_count("web"), 1);
+    assert_eq!(world.update_state("web"), UpdateState::UpdateCompleted);
+}
+
+#[test]
+fn version_without_dependencies_restarts_while_its_successor_waits() {
+    let mut world = World::new(&["a"]);
+    world.create_service("migrate", 1, as_job);
+    world.create_service("web", 1, |_| {});
+    world.converge();
+    world.set_image("web", "app:2");
+    let wait = depends_on("migrate", DependencyCondition::ServiceCompleted);
+    world.edit::<Service>("web", |service| wait(service.spec.as_mut().unwrap()));
+    world.report_state(&world.tasks("web")[0].id, TaskState::Failed);
+    world.advance_secs(60);
+    assert_eq!(world.running_count("web"), 1);
+}
+
 fn starts_after(service: &str) -> impl Fn(&mut ServiceSpec) {
     let dependency =
         Dependency { service: service.into(), ordering_only: true, ..Default::default() };
