@@ -2,7 +2,7 @@
 //!
 //! Such a value does not exist before the deployment. Until [`Generated::finish`], a *marker* takes
 //! its place: one private-use character, which passes through interpolation and quoting unchanged. A
-//! template that writes a marker itself gets only one of its own values.
+//! template that writes a marker itself gets only a value that it has declared.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,4 @@
-//! Keeps a template from the data of other stacks. The prefix of its own stack is not enough: the key
+//! Keeps a template from the data of other stacks. The prefix of its stack is not enough: the key
 //! `shop_db` in the stack `my` names the volume `db` of the stack `my_shop`.
 
 use std::collections::BTreeSet;
