@@ -287,6 +287,7 @@ fn storage_pages() {
     cluster.load_busybox("w1");
     run("docs/how-to/volumes.md", &cluster);
     run("docs/how-to/backups.md", &cluster);
+    run("docs/how-to/stack-backups.md", &cluster);
 
     // Each node pulls the plugin from a registry on its own loopback interface.
     let plugin = Rclone::build();
