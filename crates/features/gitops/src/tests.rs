@@ -323,7 +323,7 @@ async fn repository_needs_a_permission_to_route_every_host() {
 
 #[tokio::test]
 async fn variables_are_hidden_and_their_change_starts_a_sync() {
-    let root = test_context().await;
+    let (root, operator) = root_and_operator(&["shop"]).await;
     let set = |value: &str| {
         let set = [("PASSWORD".to_owned(), value.to_owned())].into();
         Some(VariableChanges { set, remove: Vec::new() })
@@ -343,11 +343,10 @@ async fn variables_are_hidden_and_their_change_starts_a_sync() {
     let watched = swarm_control::redact::object(&object, None);
     assert!(Stack::from_object(&watched).unwrap().variables.is_none());
 
-    // The stack's controller is an operator, so builds are no longer signed.
-    let outdated = begin(&root, "a");
+    // After an operator's change, builds are no longer signed.
     assert!(state(&root).sign_builds);
     let request = UpdateStackVariablesRequest { stack: "shop".into(), changes: set("b") };
-    handlers::variables::update(&outdated.0, request).await.unwrap();
+    handlers::variables::update(&operator, request).await.unwrap();
     assert!(state(&root).redeploy && !state(&root).sign_builds);
     assert_eq!(state(&root).requests, 3);
     assert_eq!(stored::<Stack>(&root, "shop").variable_values()["PASSWORD"], "b");
