@@ -258,6 +258,7 @@ mod tests {
                 "migration",
                 "online",
                 "package",
+                "postgres_ha",
                 "retention",
                 "ui",
                 "upgrade",

@@ -9,11 +9,12 @@ const SENSITIVE_KEYWORDS: [&str; 7] =
 
 /// Fields that match [`SENSITIVE_KEYWORDS`] but are not secret: IDs, addresses, names, public
 /// certificates and container output.
-const NON_SECRET_FIELDS: [&str; 34] = [
+const NON_SECRET_FIELDS: [&str; 35] = [
     "BlobChunk.data",
     "FollowSpec.credentials_secret",
     "FollowSpec.registry_auth_secret",
     "FollowSpec.webhook_secret",
+    "GetTemplateLogoResponse.data",
     // Events, usage and container output.
     "HistoryRecord.data",
     "InitRequest.data_path_addr",
