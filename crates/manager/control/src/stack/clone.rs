@@ -6,7 +6,7 @@
 //! ```
 //!
 //! Nothing of a clone is stored before that transaction, except for the snapshot. [`expiry`] removes
-//! what a client leaves behind, and [`check`] keeps every later write within the isolation.
+//! what a client leaves behind, and `check` keeps every later write within the isolation.
 
 pub mod archive;
 pub(crate) mod check;
