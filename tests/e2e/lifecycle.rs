@@ -139,8 +139,10 @@ services:
 fn checks_steer_traffic_and_report_problems(cluster: &Cluster) {
     let dir = TempDir::new().unwrap();
     std::fs::write(dir.path().join("compose.yaml"), CHECKED_STACK).unwrap();
-    let deploy = "swarmctl stack deploy -c compose.yaml pair";
+    // No member leads yet, so the command would wait.
+    let deploy = "swarmctl stack deploy -d -c compose.yaml pair";
     Outcome::run(cluster.shell_command("m1", deploy).current_dir(dir.path())).ok();
+    cluster.wait_running("m1", "pair_db", 2);
     let members = cluster.service_containers("pair_db");
     let fetch = |host: &str| members[0].run(&format!("timeout 2 wget -qO- http://{host}/")).stdout;
     let wait_for_problem = |text: &str| {

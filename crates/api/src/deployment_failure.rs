@@ -6,6 +6,7 @@
 //! | A new task is worse than the old one    | [`Service::late_task`]          | Applies        |
 //! | The new tasks fail the clients' requests | [`Service::request_failure`]   | Applies        |
 //! | A route or all published ports are dead | [`Service::find_unanswered`]    | Does not apply |
+//! | No task passes its traffic checks       | [`Service::find_unanswered`]    | Does not apply |
 //! | A task finds no node                    | [`Service::first_pending_task`] | Does not apply |
 //! | Tasks keep exiting, or a job fails      | The control API's `status`      | Does not apply |
 //! | Another revision replaces it            | The client's `rollout`          | Does not apply |
@@ -18,8 +19,8 @@ use std::fmt;
 use crate::object::Stored;
 use crate::readiness::{ClosedPort, ContainerPort, ContainerPorts, PortSource};
 use crate::{
-    ReadinessRequest, RequestCheck, RequestVerdict, Service, Task, TaskState, TerminationReason,
-    slot,
+    ReadinessRequest, RequestCheck, RequestVerdict, Service, ServiceSpec, Task, TaskCheck,
+    TaskState, TerminationReason, slot,
 };
 
 /// The reason why a running task does not count as answering.
@@ -34,13 +35,20 @@ pub enum Unanswered<'a> {
         request: &'a ReadinessRequest,
         status: u32,
     },
+    /// The task fails a traffic check, and no other task gets connections either.
+    Withheld {
+        task: &'a Task,
+        check: &'a TaskCheck,
+    },
 }
 
 impl<'a> Unanswered<'a> {
     /// Returns the task that does not answer.
     pub fn task(&self) -> &'a Task {
         match self {
-            Self::Unchecked(task) | Self::Request { task, .. } => task,
+            Self::Unchecked(task) | Self::Request { task, .. } | Self::Withheld { task, .. } => {
+                task
+            }
             Self::Port(closed) => closed.task,
         }
     }
@@ -54,6 +62,9 @@ impl fmt::Display for Unanswered<'_> {
             Self::Port(closed) => write!(f, "{closed}"),
             Self::Request { request, status, .. } => {
                 write!(f, "{name} does not serve its route: {}", request.describe(*status))
+            }
+            Self::Withheld { check, .. } => {
+                write!(f, "no task gets connections: {name} does not pass the check {}", check.name)
             }
         }
     }
@@ -111,18 +122,22 @@ impl ExpectedPorts {
 
 impl Service {
     /// Returns the running task in the lowest slot that does not serve one of the routes, or that
-    /// listens on none of the published ports.
+    /// listens on none of the published ports, or else the first one if none gets connections.
     pub fn find_unanswered<'a>(
         &self,
         tasks: impl IntoIterator<Item = &'a Task>,
     ) -> Option<Unanswered<'a>> {
         let expected = ExpectedPorts::of(self);
-        if self.is_job() || (expected.routed.is_empty() && expected.published.is_empty()) {
+        let has_ports = !expected.routed.is_empty() || !expected.published.is_empty();
+        let container = self.spec.as_ref().and_then(ServiceSpec::container);
+        let has_checks = container.is_some_and(|container| !container.checks.is_empty());
+        if self.is_job() || !(has_ports || has_checks) {
             return None;
         }
 
-        let serving = tasks.into_iter().filter(|task| self.is_serving(task));
-        serving.filter_map(|task| expected.check(task)).min_by_key(|found| found.task().slot)
+        let serving = Vec::from_iter(tasks.into_iter().filter(|task| self.is_serving(task)));
+        let checked = serving.iter().filter(|_| has_ports).filter_map(|task| expected.check(task));
+        checked.min_by_key(|found| found.task().slot).or_else(|| find_withheld(&serving))
     }
 
     /// Returns the late task in the lowest slot, among those of `tasks` that have the current spec.
@@ -171,6 +186,17 @@ impl Service {
     }
 }
 
+/// Returns the task in the lowest slot if every one of `tasks` fails a traffic check. One that passes
+/// suffices, because the replicas of a leader never do.
+fn find_withheld<'a>(tasks: &[&'a Task]) -> Option<Unanswered<'a>> {
+    if tasks.iter().any(|task| task.withholding_check().is_none()) {
+        return None;
+    }
+
+    let task = *tasks.iter().min_by_key(|task| task.slot)?;
+    Some(Unanswered::Withheld { task, check: task.withholding_check()? })
+}
+
 impl Task {
     /// Returns whether the task's node could not prepare it. The managers also reject tasks, when they
     /// evict them.
@@ -193,7 +219,7 @@ mod tests {
     use crate::readiness::LABEL;
     use crate::{
         ContainerSpec, EndpointSpec, HttpRoute, ListeningSockets, PortConfig, ReadinessResult,
-        ServiceSpec, TaskObservations, TaskSpec, TaskStatus,
+        TaskObservations, TaskSpec, TaskStatus,
     };
 
     /// Describes the finding for a service with a route to port 80, whose task listens on `open`.

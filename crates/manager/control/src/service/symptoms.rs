@@ -124,7 +124,8 @@ fn check_ports(service: &Service, tasks: &[&Task], now: UnixTime, report: &mut R
             );
             (ROUTE_UNANSWERED, found.task(), found.to_string(), remedy)
         }
-        Some(Unanswered::Unchecked(_)) | None => {
+        // Withheld traffic is a separate problem.
+        Some(Unanswered::Unchecked(_) | Unanswered::Withheld { .. }) | None => {
             let Some(closed) = service.closed_port(tasks.iter().copied()) else { return };
             (PORT_IDLE, closed.task, closed.to_string(), port_remedy(&closed))
         }

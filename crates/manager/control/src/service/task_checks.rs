@@ -98,6 +98,27 @@ mod tests {
     }
 
     #[test]
+    fn deployment_needs_one_task_that_gets_connections() {
+        let mut world = World::new(&["a"]);
+        world.create_service("db", 2, |spec| {
+            let check = TaskCheck { name: "lead".into(), traffic: true, ..TaskCheck::default() };
+            task_template(spec).container.as_mut().unwrap().checks = vec![check];
+        });
+        world.converge();
+        let unanswered = |world: &World| {
+            let view = world.store.view();
+            crate::status::find_unanswered(&view, &world.get_service("db")).map(|f| f.to_string())
+        };
+
+        report(&world, 1, "lead", false);
+        let expected = "no task gets connections: db.1 does not pass the check lead";
+        assert_eq!(unanswered(&world).as_deref(), Some(expected));
+
+        report(&world, 2, "lead", true);
+        assert_eq!(unanswered(&world), None);
+    }
+
+    #[test]
     fn each_failing_check_is_one_problem_and_one_serving_task_suffices() {
         let mut world = World::new(&["a"]);
         world.create_service("db", 2, |spec| {
