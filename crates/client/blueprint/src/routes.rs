@@ -12,10 +12,12 @@ use crate::variables::Variables;
 pub struct Route<'a> {
     domain: &'a Domain,
     host: String,
+    /// The template's name for the site, if it is a neighbor of the user's hostname.
+    replaced: Option<String>,
 }
 
 /// Expands the hostnames. One that the user has not chosen, such as `mqtt.example.com`, is moved below
-/// the user's hostname.
+/// the user's hostname. So is `api-HOST`, which for the host `example.com` belongs to someone else.
 pub fn resolve<'a>(
     definition: &'a Definition,
     settings: &Settings,
@@ -27,10 +29,12 @@ pub fn resolve<'a>(
         let written = variables.expand(&domain.host, "host")?.to_ascii_lowercase();
 
         let prefix = written.strip_suffix(chosen);
-        let is_chosen = prefix
-            .is_some_and(|prefix| prefix.is_empty() || prefix.ends_with(['.', '-']))
+        let is_chosen = prefix.is_some_and(|prefix| prefix.is_empty() || prefix.ends_with('.'))
             || settings.variables.values().any(|value| value.eq_ignore_ascii_case(&written));
-        let label = tree::slug(written.split('.').next().unwrap_or_default(), "-");
+        let neighbor = prefix.and_then(|prefix| prefix.strip_suffix('-')).filter(|_| !is_chosen);
+        let first_label = written.split('.').next().unwrap_or_default();
+        let label = tree::slug(neighbor.unwrap_or(first_label), "-");
+        let replaced = neighbor.map(|_| written.clone());
         let host = if written.is_empty() {
             chosen.to_owned()
         } else if is_chosen {
@@ -38,7 +42,7 @@ pub fn resolve<'a>(
         } else {
             format!("{label}.{chosen}")
         };
-        routes.push(Route { domain, host });
+        routes.push(Route { domain, host, replaced });
     }
     Ok(routes)
 }
@@ -64,6 +68,11 @@ pub fn apply(root: &mut Object, routes: &[Route<'_>]) -> Result<Vec<String>, Ren
     }
 
     for text in tree::strings_mut(root) {
+        for route in routes {
+            if let Some(replaced) = &route.replaced {
+                *text = text.replace(replaced, &route.host);
+            }
+        }
         for host in &hosts {
             *text = use_tls(text, host);
         }

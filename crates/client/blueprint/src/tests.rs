@@ -176,6 +176,18 @@ fn user_replaces_variables_and_supplies_required_ones() {
 }
 
 #[test]
+fn neighbor_of_the_hostname_is_moved_below_it() {
+    let definition = r#"
+        variables = {main_domain = "${domain}"}
+        config.env = ["API=http://api-${main_domain}/v1"]
+        config.domains = [{serviceName = "web", port = 1, host = "api-${main_domain}"}]
+    "#;
+    let rendered = render_with(definition, WEB, &settings()).unwrap();
+    assert_eq!(rendered.hosts, ["api.blog.test"]);
+    assert_eq!(variable(&load(&rendered), "API"), "https://api.blog.test/v1");
+}
+
+#[test]
 fn all_hostnames_derive_from_that_of_the_user() {
     let definition = r#"
         variables = {api_domain = "${domain}", main_domain = "${domain}"}
