@@ -87,6 +87,31 @@ fn clone_sends_no_mail_and_rehearsal_leaves_production_alone() {
     });
 }
 
+#[test]
+#[ignore = "needs root"]
+fn builds_for_a_clone_leave_the_tag_of_production_alone() {
+    let cluster = Cluster::with_busybox(1, 0);
+    let dir = TempDir::new().unwrap();
+    let file = "services: {web: {image: shop/web, build: ., command: sleep 1000, stop_signal: KILL, \
+                volumes: [data:/data], deploy: {update_config: {monitor: 1ms}}}}\nvolumes: {data: {}}";
+    std::fs::write(dir.path().join("compose.yaml"), file).unwrap();
+    let release = |version: &str, command: &str| {
+        let dockerfile = format!("FROM busybox\nENV VERSION={version}\n");
+        std::fs::write(dir.path().join("Dockerfile"), dockerfile).unwrap();
+        let line = format!("swarmctl stack {command}");
+        Outcome::run(cluster.shell_command("m1", &line).current_dir(dir.path())).ok();
+        cluster.ctl("m1", &["image", "inspect", "--format", "{{.Id}}", "shop/web"]).ok()
+    };
+
+    let production = release("1", "deploy -c compose.yaml shop");
+    assert_eq!(release("2", "clone -c compose.yaml shop copy"), production);
+    assert_eq!(release("3", "deploy -c compose.yaml copy"), production);
+    assert_eq!(release("4", "deploy --rehearse -c compose.yaml shop"), production);
+
+    assert_eq!(exec(&cluster, "copy_web", "echo $VERSION"), "3");
+    assert_eq!(exec(&cluster, "shop_web", "echo $VERSION"), "1");
+}
+
 fn deploy(cluster: &Cluster, job: &str, flags: &[&str]) -> Outcome {
     let dir = TempDir::new().unwrap();
     let file = dir.path().join("compose.yaml").display().to_string();

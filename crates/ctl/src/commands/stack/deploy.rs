@@ -139,7 +139,7 @@ impl DeployFlags {
             no_build: self.no_build,
             with_registry_auth: self.with_registry_auth,
             image_stack: spec.name.clone(),
-            is_for_clone: self.rehearse.to_spec().is_some(),
+            is_for_clone: stored.is_clone || self.rehearse.to_spec().is_some(),
         };
         let request =
             ApplyStackRequest { spec: Some(spec), prune: self.prune, ..Default::default() };

@@ -19,6 +19,7 @@ pub struct StoredVariables {
     /// Names of the values that the latest revision has generated.
     generated: Vec<String>,
     is_followed: bool,
+    pub is_clone: bool,
 }
 
 impl StoredVariables {
@@ -60,9 +61,10 @@ impl StoredVariables {
             }
             result => result?,
         };
+        let is_clone = current.clone_state.is_some();
         // Revealing the values is audited.
         if current.variables.is_empty() {
-            return Ok(Self::default());
+            return Ok(Self { is_clone, ..Self::default() });
         }
 
         let revealed = call!(
@@ -72,7 +74,7 @@ impl StoredVariables {
         )?;
         let values = revealed.variables.unwrap_or_default().values;
         let generated = revealed.inputs.unwrap_or_default().generated_variables;
-        Ok(Self { values, generated, is_followed: current.follow.is_some() })
+        Ok(Self { values, generated, is_followed: current.follow.is_some(), is_clone })
     }
 
     /// Like [`Self::load_stack`], for the clone `name`, which starts with the values and env files of
