@@ -10,10 +10,11 @@ use swarm_api::{DeployOutcome, DeployResult, StackRevision};
 use swarm_rpc::{
     ApplyStackRequest, GetStackRequest, GetStackResponse, RemoveStackRequest, StackResult,
 };
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tonic::{Code, Status};
 
 pub use self::rehearsal::{Rehearsal, rehearse};
+use crate::log_tail::MAX_READ_TIME;
 use crate::{CallError, Client, call};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -119,7 +120,7 @@ fn describe_failure(outcome: &DeployOutcome) -> String {
     }
 }
 
-/// Returns the last log lines of the task that has failed. They only supplement the reason.
+/// Returns the last output of the task that has failed, which only supplements the reason.
 async fn log_of(client: &Client, outcome: &DeployOutcome) -> Vec<String> {
-    client.last_log_lines(&outcome.task_id).await.unwrap_or_default()
+    client.failure_lines(&outcome.task_id, Instant::now() + MAX_READ_TIME).await.unwrap_or_default()
 }

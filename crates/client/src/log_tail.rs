@@ -5,19 +5,21 @@
 //! Problems, outcomes, notifications and support bundles therefore never contain the output of a
 //! container.
 
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use swarm_api::sanitize;
 use swarm_docker_types::container::HealthcheckResult;
 use swarm_rpc::{
     GetTaskRequest, HistoryRange, ListFailuresRequest, SubscribeLogsRequest, log_tail,
 };
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout, timeout_at};
 use tonic::{Code, Status};
 
 use crate::engine::Engine;
 use crate::{Client, call};
 
+/// Time for a request to the task's node, followed by one to the history.
+pub const MAX_READ_TIME: Duration = log_tail::TIMEOUT.saturating_mul(2);
 /// Maximum length of the output of a health check, in bytes.
 const MAX_CHECK_OUTPUT_BYTES: usize = 400;
 
@@ -27,6 +29,25 @@ const MAX_CHECK_OUTPUT_BYTES: usize = 400;
 pub struct LogUnavailable;
 
 impl Client {
+    /// Returns the last log lines of a task, followed by the output of its health check if that fails.
+    pub async fn failure_lines(
+        &self,
+        task_id: &str,
+        deadline: Instant,
+    ) -> Result<Vec<String>, LogUnavailable> {
+        let check_deadline = deadline.min(Instant::now() + log_tail::TIMEOUT);
+        let (log, check) = tokio::join!(
+            timeout_at(deadline, self.last_log_lines(task_id)),
+            timeout_at(check_deadline, self.failed_check_output(task_id)),
+        );
+
+        let mut lines = log.unwrap_or(Err(LogUnavailable))?;
+        if let Ok(Some(output)) = check {
+            lines.push(format!("health check: {output}"));
+        }
+        Ok(lines)
+    }
+
     /// Returns the last lines and errors of a task's log, escaped and without repetitions. If the
     /// task or its node is gone, these are the lines that were recorded when it failed. They
     /// supplement another message, so a log that is denied or was removed yields no lines.

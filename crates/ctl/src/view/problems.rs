@@ -1,19 +1,16 @@
 //! The one format of a problem: its cause, the last log lines of its task, and its remedy.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use futures::future::join_all;
 use swarm_api::Problem;
-use swarm_client::log_tail::LogUnavailable;
-use tokio::time::{Instant, timeout_at};
+use swarm_client::log_tail::{LogUnavailable, MAX_READ_TIME};
+use tokio::time::Instant;
 
 use crate::client::Client;
 
 /// Maximum number of tasks whose logs are read for one report.
 const MAX_TASKS: usize = 20;
-/// Time for a request to the task's node, followed by one to the history.
-const MAX_READ_TIME: Duration = swarm_rpc::log_tail::TIMEOUT.saturating_mul(2);
 
 /// The last log lines of the tasks that problems refer to, by task ID.
 #[derive(Debug, Default)]
@@ -33,7 +30,7 @@ impl LogTails {
             // The entry of a log beyond the limit stays as it is.
             let is_new = tails.insert(id.clone(), Err(LogUnavailable)).is_none();
             if is_new && reads.len() < MAX_TASKS {
-                reads.push(async move { (id.clone(), read_lines(client, id, deadline).await) });
+                reads.push(async move { (id.clone(), client.failure_lines(id, deadline).await) });
             }
         }
 
@@ -63,25 +60,6 @@ impl LogTails {
         };
         format!("{lines}    {}", problem.remedy)
     }
-}
-
-/// Returns the last log lines of a task, followed by the output of its health check if that fails.
-async fn read_lines(
-    client: &Client,
-    task_id: &str,
-    deadline: Instant,
-) -> Result<Vec<String>, LogUnavailable> {
-    let check_deadline = deadline.min(Instant::now() + swarm_rpc::log_tail::TIMEOUT);
-    let (log, check) = tokio::join!(
-        timeout_at(deadline, client.last_log_lines(task_id)),
-        timeout_at(check_deadline, client.failed_check_output(task_id)),
-    );
-
-    let mut lines = log.unwrap_or(Err(LogUnavailable))?;
-    if let Ok(Some(output)) = check {
-        lines.push(format!("health check: {output}"));
-    }
-    Ok(lines)
 }
 
 #[cfg(test)]

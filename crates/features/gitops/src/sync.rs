@@ -48,7 +48,7 @@ enum Failure {
     RegistryAuth(#[from] InvalidRegistryAuth),
     #[error("the builds did not finish within {}", swarm_api::duration::format(BUILD_TIMEOUT))]
     BuildTimeout,
-    /// Viewers can read the reason, so it has no log lines.
+    /// The reason is also in the daemon's log, so it has no output of the tasks.
     #[error("the commit was not deployed, because its rehearsal failed: {0}")]
     Rehearsal(String),
     /// A call that reads or records the status of the stack, or that copies its data, failed.
