@@ -27,7 +27,15 @@ PAUSE_SECONDS = 0.1
 
 def write(host: str, log: TextIO) -> None:
     """Uses one connection for a while, so that both old and new connections meet each fault."""
-    connection = psycopg2.connect(host=host, dbname="app", connect_timeout=2, tcp_user_timeout=3000)
+    # Without keepalives, a client that awaits a reply never notices that its server is cut off.
+    connection = psycopg2.connect(
+        host=host,
+        dbname="app",
+        connect_timeout=2,
+        keepalives_idle=1,
+        keepalives_interval=1,
+        tcp_user_timeout=3000,
+    )
     with closing(connection):
         connection.autocommit = True
         cursor = connection.cursor()
