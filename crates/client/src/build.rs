@@ -9,9 +9,7 @@ mod source;
 
 pub use options::{BuildOptions, BuildSecrets, STDIN_PATH};
 pub use request::ImageBuild;
-pub use restriction::{
-    BuildRestriction, OPERATOR_TAG, REPOSITORY_TAG, RESTRICTION_HEADER, is_operator, stack_of_name,
-};
+pub use restriction::{BuildRestriction, RESTRICTION_HEADER, is_operator, stack_of_name};
 pub use source::{ContextSource, ContextUpload, FileRequest, LocalContexts};
 
 use crate::engine::Engine;

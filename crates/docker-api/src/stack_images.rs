@@ -6,9 +6,10 @@
 use axum::http::StatusCode;
 use swarm_api::constraint::Constraint;
 use swarm_api::{Cluster, TrustRule};
-use swarm_client::build::{BuildRestriction, OPERATOR_TAG, REPOSITORY_TAG, stack_of_name};
+use swarm_client::build::{BuildRestriction, stack_of_name};
 use swarm_client::call;
 use swarm_reference::ImageRef;
+use swarm_reference::stack_tag::{OPERATOR_TAG, REPOSITORY_TAG};
 use swarm_rpc::{GetClusterRequest, GetNodeRequest, InfoRequest};
 
 use crate::api::Api;

@@ -8,6 +8,8 @@
 //! <https://github.com/moby/moby/blob/v28.5.2/vendor/github.com/distribution/reference/normalize.go>.
 #![forbid(unsafe_code)]
 
+pub mod stack_tag;
+
 use std::fmt;
 
 const DEFAULT_HOST: &str = "docker.io";

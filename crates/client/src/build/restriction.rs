@@ -7,6 +7,7 @@ use swarm_api::policy::{PermissionKind, grant_command};
 use swarm_api::quota::UNLIMITED;
 use swarm_api::{ApiClient, ClientRole, ImageAccess, StackPolicy};
 use swarm_reference::ImageRef;
+use swarm_reference::stack_tag::{OPERATOR_TAG, REPOSITORY_TAG};
 use swarm_rpc::{GetClusterRequest, ListStacksRequest};
 use tonic::Status;
 
@@ -15,12 +16,6 @@ use crate::{CallError, Client, call};
 /// Request header with a base64-encoded [`BuildRestriction`]. An extension of the Engine API, which
 /// is ignored for operators.
 pub const RESTRICTION_HEADER: &str = "x-build-restriction";
-/// Tag of the images of a followed repository. Operators cannot use it, because they could replace
-/// the image before it is pushed and signed.
-pub const REPOSITORY_TAG: &str = "swarm-build";
-/// The only tag that an operator can give to an image outside the cluster registry. A local image
-/// shadows the one on Docker Hub, where a namespace can have the same name as the stack.
-pub const OPERATOR_TAG: &str = "swarm-operator";
 
 /// Limits a build to the images, caches, nodes and quota of one stack, and denies it the host's
 /// network. The node enforces it.

@@ -9,13 +9,13 @@ use swarm_api::stack::{BUILD_LABEL, IMAGE_LABEL};
 use swarm_api::{ClusterRegistry, Service, ServiceSpec, StackSpec};
 use swarm_docker_types::progress::ProgressMessage;
 use swarm_reference::ImageRef;
+use swarm_reference::stack_tag::{CLONE_TAG, OPERATOR_TAG, REPOSITORY_TAG};
 use swarm_rpc::GetClusterRequest;
 
 use super::error::DeployError;
 use super::mounts::{built_names, normalize, service_image};
 use crate::build::{
-    BuildOptions, BuildRestriction, BuildSecrets, ContextSource, ImageBuild, OPERATOR_TAG,
-    REPOSITORY_TAG, build_image,
+    BuildOptions, BuildRestriction, BuildSecrets, ContextSource, ImageBuild, build_image,
 };
 use crate::engine::Engine;
 use crate::frontend::Frontend;
@@ -23,9 +23,6 @@ use crate::image::signing::AutoSigner;
 use crate::image::{self, ImageError, PinnedImage, image_mut, registry, transfer};
 use crate::stack::list_services;
 use crate::{Client, call};
-
-/// Tag of the images that an admin builds for a clone or a rehearsal.
-const CLONE_TAG: &str = "swarm-clone";
 
 /// The `build` section of a service.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,7 +3,7 @@
 use std::collections::{HashMap, HashSet};
 use std::time::SystemTime;
 
-use swarm_reference::{ImageRef, strip_tag};
+use swarm_reference::{ImageRef, stack_tag, strip_tag};
 
 use super::catalog::{ImageRecord, Records};
 use super::contents::LayerCounter;
@@ -159,8 +159,10 @@ impl Inner {
                 *count += 1;
             }
 
-            // A second tag, such as `stable`, shows that someone wants to keep a build.
-            let is_old_build = newer_images >= NEWER_IMAGES_OF_TAGGED_BUILD
+            // The repository of a removed clone never gets newer images. A second tag, such as
+            // `stable`, shows that someone wants to keep a build.
+            let has_stack_tag = record.tags.iter().any(|tag| stack_tag::is_in(tag));
+            let is_old_build = (has_stack_tag || newer_images >= NEWER_IMAGES_OF_TAGGED_BUILD)
                 && record.tags.len() == 1
                 && record.repositories().len() == 1
                 && self.contents(record).is_ok_and(|contents| contents.is_build);

@@ -6,10 +6,10 @@
 use swarm_api::object::Stored;
 use swarm_api::time::UnixTime;
 use swarm_api::{Service, Stack, StackRevision, Task};
-use swarm_client::build::REPOSITORY_TAG;
 use swarm_control::stack::{drift, revision, state};
 use swarm_raft_store::View;
 use swarm_reference::ImageRef;
+use swarm_reference::stack_tag::REPOSITORY_TAG;
 
 /// Number of failed revisions of one commit after which it is no longer rebuilt.
 const MAX_FAILURES: usize = 3;

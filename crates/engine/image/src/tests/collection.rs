@@ -143,6 +143,17 @@ async fn old_builds_of_a_pipeline_that_tags_each_one_are_collected() {
 
 #[tokio::test]
 #[ignore = "needs root"]
+async fn only_build_of_a_clone_can_be_collected() {
+    let (_dir, store) = temp_store().await;
+    let preview = build(&store, "preview-12/web:swarm-clone", 1).await;
+    build(&store, "shop/web:1", 2).await;
+
+    let candidates = store.gc_candidates().await.unwrap();
+    assert_eq!(Vec::from_iter(candidates.into_iter().map(|image| image.digest)), [preview.digest]);
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
 async fn idle_layers_are_removed_and_can_be_unpacked_again() {
     let (dir, store) = temp_store().await;
     let idle = build(&store, "web", 1).await;
