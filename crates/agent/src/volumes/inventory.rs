@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use swarm_api::LocalVolume;
+use swarm_api::stack::NAMESPACE_LABEL;
 use swarm_api::volume::MAX_LOCAL_VOLUMES;
 use swarm_engine::EngineError;
 use swarm_engine::volume::{Volume, VolumeStore};
@@ -67,6 +68,7 @@ impl Entry {
         let copy = self.volume.copy.clone();
         LocalVolume {
             name: self.volume.name.clone(),
+            stack: self.volume.labels.get(NAMESPACE_LABEL).cloned().unwrap_or_default(),
             driver: self.volume.driver.clone(),
             external: self.volume.is_external(),
             size_bytes: self.size.unwrap_or_default(),

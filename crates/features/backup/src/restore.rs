@@ -3,6 +3,7 @@
 
 mod dump;
 mod new_volume;
+mod ownership;
 
 use std::sync::Arc;
 
@@ -56,6 +57,7 @@ pub async fn restore(
     let backups = repository::read(&**reader, &view, node, &target, &source).await?;
     let at_source = format!("volume {source} in target {target}");
     let backup = select_backup(&backups, &request).map_err(|e| e.at(&at_source))?;
+    ownership::check(context.client.as_ref(), &view, &source, backup)?;
     if request.backup_id.is_empty() {
         new_volume::check(&view, &source, &backups, backup).map_err(|e| e.at(&at_source))?;
     }
@@ -97,6 +99,12 @@ pub async fn restore(
         .await?;
 
     operation::respond(context, &id, to)
+}
+
+/// Returns the volumes that have had `name`, as far as the cluster remembers.
+fn known_volumes<'v>(view: &'v View, name: &str) -> Vec<&'v Volume> {
+    let removed = view.pending_delete::<Volume>().filter(|volume| volume.copy_name() == name);
+    view.by_name::<Volume>(name).into_iter().chain(removed).collect()
 }
 
 /// Records a backup that the cluster does not know of, because the volume was removed, or the cluster

@@ -22,8 +22,7 @@ pub(super) fn check(
     backups: &[Backup],
     selected: &Backup,
 ) -> Result<(), ApiError> {
-    let removed = view.pending_delete::<Volume>().filter(|volume| volume.copy_name() == name);
-    let volumes: Vec<&Volume> = view.by_name::<Volume>(name).into_iter().chain(removed).collect();
+    let volumes = super::known_volumes(view, name);
     let Some(earlier) = find_earlier_data(&volumes, backups, selected) else { return Ok(()) };
 
     Err(ApiError::Conflict(format!(

@@ -156,6 +156,41 @@ async fn operator_cannot_mount_the_volume_of_a_removed_nested_stack() {
 }
 
 #[tokio::test]
+async fn operator_cannot_mount_a_plain_volume_that_another_stack_has_left() {
+    let (root, ci) = setup().await;
+    let left = |name: &str, stack: &str| LocalVolume {
+        name: name.into(),
+        stack: stack.into(),
+        ..Default::default()
+    };
+    let volumes = vec![left("shop_mq_data", "shop"), left("shop_old_data", "shop_old")];
+    edit::<Node>(&root, "a", |node| node.volumes = volumes.clone()).await;
+
+    let spec = |mount: &str| in_stack("shop", with_mounts("shop_db", 1, &[mount]));
+    assert!(is_denied(create_service(&ci, spec("src=shop_old_data")).await));
+    create_service(&ci, spec("src=shop_mq_data")).await.unwrap();
+}
+
+#[tokio::test]
+async fn backup_of_an_earlier_volume_that_fits_several_stacks_needs_an_admin() {
+    let (root, ci) = setup().await;
+    let restore = async |context: &ControlContext, backup: &str, to: &str| {
+        let backup_id = backup.to_owned();
+        let request = RestoreVolumeRequest { backup_id, ..request("shop_db_data", to) };
+        restore::restore(context, &reader(), request).await
+    };
+    assert!(is_denied(restore(&ci, "aa2", "shop_a").await));
+
+    // The volume is created between the two backups.
+    let volume =
+        Volume { id: "v1".into(), annotations: annotations("shop_db_data"), ..Volume::default() };
+    root.store.transact(UnixTime::from_nanos(15), |tx| tx.create(volume.clone())).await.unwrap();
+    assert!(is_denied(restore(&ci, "aa1", "shop_a").await));
+    restore(&ci, "aa2", "shop_a").await.unwrap();
+    restore(&root, "aa1", "shop_b").await.unwrap();
+}
+
+#[tokio::test]
 async fn policy_command_does_not_run_in_a_remaining_task_of_another_service() {
     let (root, ci) = setup().await;
     let mount =

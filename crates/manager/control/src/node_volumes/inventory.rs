@@ -4,7 +4,7 @@
 use swarm_api::id::Id;
 use swarm_api::time::UnixTime;
 use swarm_api::volume::MAX_LOCAL_VOLUMES;
-use swarm_api::{CopyRef, LocalVolume, Node, id, name};
+use swarm_api::{CopyRef, LocalVolume, Node, id, name, stack};
 
 use crate::volume::reported::MAX_SIZE_BYTES;
 
@@ -38,7 +38,9 @@ pub(super) fn sanitize(stored: &[LocalVolume], reported: &[LocalVolume]) -> Vec<
         };
         let size_bytes = settle_size(stored_size, volume.size_bytes);
         let created_at = volume.created_at.as_ref().map(|time| UnixTime::from(time).into());
-        inventory.push(LocalVolume { size_bytes, created_at, ..volume.clone() });
+        let has_prefix = stack::strip_prefix(&volume.name, &volume.stack).is_some();
+        let stack = if has_prefix { volume.stack.clone() } else { String::new() };
+        inventory.push(LocalVolume { size_bytes, created_at, stack, ..volume.clone() });
     }
     inventory
 }

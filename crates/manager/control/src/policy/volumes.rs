@@ -74,6 +74,12 @@ impl<'a> VolumeOwnership<'a> {
             }
         }
 
+        for volume in view.all::<Node>().flat_map(|node| &node.volumes) {
+            if !volume.stack.is_empty() && volume.stack != stack {
+                foreign.insert(&volume.name);
+            }
+        }
+
         let mut nested_stacks: Vec<&str> = Stacks::from_view(view).nested_in(stack).collect();
         let reserved = view.cluster().into_iter().flat_map(|cluster| &cluster.reserved_stacks);
         let removed = reserved.map(String::as_str).chain(view.all::<Stack>().map(Stack::name));
