@@ -142,13 +142,15 @@ async fn network_metrics(member: &Member) -> NetworkMetrics {
 
     let status = member.net().tunnel_status().await.ok().flatten().unwrap_or_default();
     let open_tunnels = status.peers.values().filter(|peer| peer.keys.is_some()).count();
+    let mut dropped_frames = status.dropped;
+    dropped_frames.extend(member.net().inline_drops().await);
 
     NetworkMetrics {
         network_count,
         dns_queries,
         tunnels: status.peers.len(),
         open_tunnels,
-        dropped_frames: status.dropped,
+        dropped_frames,
     }
 }
 

@@ -13,11 +13,6 @@ PARAMETER(SHORTCUT_LINK);
 // bounds the effect of a change that the daemon did not make.
 #define LIFETIME_NANOSECONDS 100000000
 
-struct segment {
-    struct frame frame;
-    struct tcphdr tcp;
-} PACKED;
-
 // What routing and rules read from a packet, and may change. They set the TTL of confined tasks.
 struct header_fields {
     __be32 source;
@@ -54,11 +49,6 @@ MAP(flows, struct flow, struct action);
 MAP(misses, __u32, struct miss);
 // The daemon raises the only entry after each update of a network's routes or rules.
 MAP(generation, __u32, __u64);
-
-INLINE bool read_segment(struct __sk_buff *skb, struct segment *segment) {
-    return !bpf_skb_load_bytes(skb, 0, segment, sizeof *segment) &&
-           segment->frame.ip.protocol == IPPROTO_TCP && is_simple_ipv4(&segment->frame);
-}
 
 INLINE struct header_fields fields_of(const struct segment *segment) {
     const struct iphdr ip = segment->frame.ip;
@@ -115,12 +105,14 @@ PROGRAM(replay) {
         return STANDARD_PATH;
     miss->flow.link = 0;
 
+    // `deliver` drops the packets without the mark.
+    bool is_on_shortcut = skb->ifindex == VALUE_OF(SHORTCUT_LINK);
     struct segment segment;
-    if (!read_segment(skb, &segment))
+    if ((is_on_shortcut && skb->mark != RECEIVED_MARK) || !read_segment(skb, &segment))
         return STANDARD_PATH;
 
     // The standard path sees the packets of the shortcut arrive on the trunk.
-    __u32 link = skb->ifindex == VALUE_OF(SHORTCUT_LINK) ? VALUE_OF(TRUNK_LINK) : skb->ifindex;
+    __u32 link = is_on_shortcut ? VALUE_OF(TRUNK_LINK) : skb->ifindex;
     struct flow flow = {VALUE_OF(VNI), link, fields_of(&segment)};
     struct action *entry = bpf_map_lookup_elem(flows, &flow);
     if (!is_ordinary(skb, &segment)) {
@@ -145,8 +137,9 @@ PROGRAM(replay) {
 
     // A container's packets leave on the trunk. Its index may differ from TRUNK_LINK, because a
     // container keeps its program for a while after the trunk was replaced.
-    if (skb->ifindex != VALUE_OF(SHORTCUT_LINK))
+    if (!is_on_shortcut)
         return bpf_redirect(action.link, 0);
+    skb->mark = 0;
     return bpf_redirect_peer(action.link, 0);
 }
 

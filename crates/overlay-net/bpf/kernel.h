@@ -33,7 +33,12 @@
 #define BE32(value) __builtin_bswap32(value)
 
 // The More Fragments flag and the fragment offset (RFC 791).
-#define FRAGMENT_BITS BE16(0x3fff)
+#define MORE_FRAGMENTS BE16(0x2000)
+#define FRAGMENT_OFFSET BE16(0x1fff)
+
+// The mark of a packet that a program has accepted from another node. A host's own packets lack it,
+// because a veth erases the mark between namespaces, and `bpf_redirect_peer` does not.
+#define RECEIVED_MARK 0x53574653
 
 // The helper functions, which bpf-helpers(7) describes.
 #define HELPER(result, name, ...) \
@@ -41,6 +46,7 @@
 
 HELPER(void *, map_lookup_elem, void *map, const void *key);
 HELPER(long, map_update_elem, void *map, const void *key, const void *value, __u64 flags);
+HELPER(__u64, ktime_get_ns, void);
 HELPER(__u64, ktime_get_coarse_ns, void);
 HELPER(__u32, get_prandom_u32, void);
 HELPER(__u32, get_hash_recalc, struct __sk_buff *skb);
@@ -62,10 +68,27 @@ struct frame {
     struct iphdr ip;
 } PACKED;
 
+// The start of a TCP packet.
+struct segment {
+    struct frame frame;
+    struct tcphdr tcp;
+} PACKED;
+
+// Returns whether `frame` starts an IPv4 packet without options, or its first fragment.
+INLINE bool has_transport_header(const struct frame *frame) {
+    return frame->eth.h_proto == BE16(ETH_P_IP) && frame->ip.version == 4 && frame->ip.ihl == 5 &&
+           !(frame->ip.frag_off & FRAGMENT_OFFSET);
+}
+
 // Returns whether `frame` starts an unfragmented IPv4 packet without options.
 INLINE bool is_simple_ipv4(const struct frame *frame) {
-    return frame->eth.h_proto == BE16(ETH_P_IP) && frame->ip.version == 4 && frame->ip.ihl == 5 &&
-           !(frame->ip.frag_off & FRAGMENT_BITS);
+    return has_transport_header(frame) && !(frame->ip.frag_off & MORE_FRAGMENTS);
+}
+
+// Reads the headers of an unfragmented TCP packet, and returns whether the packet is one.
+INLINE bool read_segment(struct __sk_buff *skb, struct segment *segment) {
+    return !bpf_skb_load_bytes(skb, 0, segment, sizeof *segment) &&
+           segment->frame.ip.protocol == IPPROTO_TCP && is_simple_ipv4(&segment->frame);
 }
 
 // Returns the checksum (RFC 1071) of an IPv4 header, which is 0 if the header includes a valid one.

@@ -9,7 +9,7 @@ PARAMETER(QUERY_PORT);
 PARAMETER(LISTEN_PORT);
 
 // TCP and UDP both start with the ports.
-struct segment {
+struct packet {
     struct frame frame;
     __be16 source;
     __be16 dest;
@@ -30,7 +30,7 @@ INLINE void replace_port(struct __sk_buff *skb, __u8 protocol, __u32 offset, __b
 
 // On the ingress of the container's loopback link.
 PROGRAM(exchange_ports) {
-    struct segment packet;
+    struct packet packet;
     if (bpf_skb_load_bytes(skb, 0, &packet, sizeof packet) || !is_simple_ipv4(&packet.frame))
         return STANDARD_PATH;
 
@@ -41,8 +41,8 @@ PROGRAM(exchange_ports) {
     __be16 query_port = BE16(VALUE_OF(QUERY_PORT));
     __be16 listen_port = BE16(VALUE_OF(LISTEN_PORT));
     if (packet.frame.ip.daddr == VALUE_OF(ADDRESS) && packet.dest == query_port)
-        replace_port(skb, protocol, offsetof(struct segment, dest), query_port, listen_port);
+        replace_port(skb, protocol, offsetof(struct packet, dest), query_port, listen_port);
     else if (packet.frame.ip.saddr == VALUE_OF(ADDRESS) && packet.source == listen_port)
-        replace_port(skb, protocol, offsetof(struct segment, source), listen_port, query_port);
+        replace_port(skb, protocol, offsetof(struct packet, source), listen_port, query_port);
     return STANDARD_PATH;
 }

@@ -80,12 +80,15 @@ PROGRAM(decapsulate) {
         return DROP;
 
     count_received(&id);
+    skb->mark = RECEIVED_MARK;
     return bpf_redirect_peer(host_link, 0);
 }
 
 // On the ingress of the network's end of the veth pair. Routes and rules see the packet arrive on
 // the trunk, as on the standard path.
 PROGRAM(deliver) {
+    if (skb->mark != RECEIVED_MARK)
+        return DROP;
     skb->mark = 0;
     return bpf_redirect(VALUE_OF(TRUNK_LINK), BPF_F_INGRESS);
 }

@@ -29,8 +29,11 @@ struct peer {
     // From this time, a packet requests the next probe.
     __u64 next_probe;
     __be32 underlay;
-    // The index of the host's end of the network's veth pair.
+    // This node's address in the network.
+    __be32 local_address;
+    // The indexes of both ends of the network's veth pair to the host.
     __u32 host_link;
+    __u32 network_link;
     // Zero in an encrypted network, whose peers are in the same map.
     __u64 accepts_plaintext;
 };

@@ -254,6 +254,8 @@ struct WireguardGo(Vec<Child>);
 impl WireguardGo {
     const ADDRESSES: [Ipv4Addr; 2] = [Ipv4Addr::new(10, 9, 0, 1), Ipv4Addr::new(10, 9, 0, 2)];
     const PORT: u16 = 51820;
+    /// The place at which `cargo xtask bench` installs the program.
+    const PROGRAM: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/clients/wireguard-go");
 
     /// Starts the processes. Returns `None` if `wireguard-go` is not installed.
     async fn start(testbed: &Testbed) -> BenchResult<Option<Self>> {
@@ -261,7 +263,7 @@ impl WireguardGo {
         let keys: [[u8; 32]; 2] = [rand::random(), rand::random()];
         for (number, host) in testbed.hosts.iter().enumerate() {
             let link = format!("wgbench{number}");
-            let mut command = Command::new("wireguard-go");
+            let mut command = Command::new(Self::PROGRAM);
             command.args(["-f", &link]).stdout(Stdio::null()).stderr(Stdio::null());
             match host.ns.run(move || command.spawn()).await? {
                 Ok(child) => processes.0.push(child),

@@ -6,7 +6,7 @@
 //! reaches a caller: each becomes a [`Fallback`]. No lease outlives this process for long.
 //!
 //! - `maps`: the state that the programs share with this process.
-//! - `host`: the programs in the host's namespace; `shortcut`: those of one network.
+//! - `host`: the programs in the host's namespace; `shortcut`: those of one network, on its `links`.
 //! - `peers`: the probes and leases.
 //! - `flow_cache`: the programs that skip the routes and rules of a network.
 //! - `inline`: the programs and keys of encrypted networks.
@@ -15,6 +15,7 @@
 mod flow_cache;
 mod host;
 mod inline;
+mod links;
 mod maps;
 mod peers;
 pub(crate) mod resolver;
@@ -28,10 +29,10 @@ use std::time::Instant;
 use swarm_wireguard::protocol::HOLD_TIME;
 
 use self::host::{DataPathLink, HostPrograms};
+use self::links::ShortcutLinks;
 pub(crate) use self::peers::Peers;
 use self::shortcut::Shortcut;
 use crate::error::NetError;
-use crate::naming;
 use crate::network::underlay::Underlay;
 use crate::network::{Host, Network};
 use crate::tunnel::Tunnel;
@@ -59,6 +60,8 @@ pub enum Fallback {
     OtherRoute,
     #[error("the node does not answer on the standard path")]
     Unreachable,
+    #[error("the tunnel has no direct route to the node")]
+    NoDirectRoute,
     #[error("the node does not accept a key for inline encryption")]
     KeyRefused,
     #[error("the node does not answer on the fast path")]
@@ -190,6 +193,12 @@ impl FastPath {
         }
     }
 
+    /// Returns the number of packets that inline encryption has dropped, by reason.
+    pub fn drops(&self) -> BTreeMap<String, u64> {
+        let inline = self.programs.as_ref().and_then(|all| all.inline.as_ref());
+        inline.map(|inline| inline.maps.drops.read()).unwrap_or_default()
+    }
+
     /// Checks the conditions that depend only on settings.
     fn check(&self, network: &Network) -> Result<(), Fallback> {
         if !self.is_enabled {
@@ -237,7 +246,7 @@ impl FastPath {
         Ok(shortcut)
     }
 
-    /// Sets up a network's shortcut. If it cannot have one, removes the veth pair of an earlier one.
+    /// Sets up a network's shortcut. If it cannot have one, removes the veth pairs of an earlier one.
     async fn open_shortcut(
         &mut self,
         node: &NodeView<'_>,
@@ -251,7 +260,7 @@ impl FastPath {
                 none => none.insert(HostPrograms::load(node.host, link).await?),
             };
             if network.record.encrypted {
-                programs.load_inline(node.host).await?;
+                programs.load_inline(node.host, node.tunnel).await?;
             }
             Ok(Shortcut::open(node.host, programs, network).await?)
         };
@@ -259,7 +268,7 @@ impl FastPath {
         let outcome = open.await;
         let is_in_handover = network.record.encrypted && self.handover_end.is_some();
         if outcome.is_err() && !is_in_handover {
-            network.links.delete(naming::SHORTCUT_PEER).await?;
+            ShortcutLinks::delete(network).await?;
         }
         outcome
     }

@@ -16,6 +16,8 @@ pub(crate) const UPLINK_PREFIX: &str = "swarmd";
 pub(crate) const UPLINK_PEER: &str = "up0";
 /// Name of the fast path's veth inside a network's namespace.
 pub(crate) const SHORTCUT_PEER: &str = "fast0";
+/// Names of the sending and the receiving end of the veth pair inside an encrypted network's namespace.
+pub(crate) const INNER_PAIR: [&str; 2] = ["fast1", "fast2"];
 /// Name prefix of container veths in a network's namespace.
 pub(crate) const VETH_PREFIX: &str = "c";
 /// Name prefix of links inside a container's namespace.

@@ -92,18 +92,30 @@ pub(crate) struct Target {
 
 impl Probe {
     pub async fn run(self) -> Result<ProbeReport> {
-        let (report, fast_paths) = tokio::join!(self.test_standard_path(), self.test_fast_path());
-        let mut report = report?;
-        for (path, fast_path) in report.paths.iter_mut().zip(fast_paths) {
+        let marker: [u8; MARKER_LEN] = rand::random();
+        let operation = || "capture packets".to_owned();
+
+        // The capture counts the packets in which the marker is readable on the host's links.
+        let capture =
+            self.host_ns.run(move || Capture::start(&marker)).await?.context(operation)?;
+
+        let (paths, fast_paths) =
+            tokio::join!(self.test_standard_path(marker), self.test_fast_path(&marker));
+        let mut paths = paths?;
+        for (path, fast_path) in paths.iter_mut().zip(fast_paths) {
             path.fast_path = fast_path;
         }
-        Ok(report)
+
+        let captured = tokio::task::spawn_blocking(move || capture.finish()).await;
+        let plaintext_packets =
+            captured.map_err(io::Error::other).context(operation)?.frames_with_marker;
+        Ok(ProbeReport { paths, plaintext_packets, mtu: self.mtu })
     }
 
     /// Returns the status of the fast path to each target.
-    async fn test_fast_path(&self) -> Vec<FastPathStatus> {
+    async fn test_fast_path(&self, marker: &[u8]) -> Vec<FastPathStatus> {
         let mut status = match &self.shortcut {
-            Ok(peers) => peers.status().await,
+            Ok(peers) => peers.status(marker).await,
             Err(reason) => return vec![Err(reason.clone()); self.targets.len()],
         };
 
@@ -111,14 +123,8 @@ impl Probe {
         found.map(|status| status.unwrap_or(Err(Fallback::UnconfirmedPeer))).collect()
     }
 
-    async fn test_standard_path(&self) -> Result<ProbeReport> {
-        let marker: [u8; MARKER_LEN] = rand::random();
+    async fn test_standard_path(&self, marker: [u8; MARKER_LEN]) -> Result<Vec<PathReport>> {
         let operation = || "probe network".to_owned();
-
-        // The capture counts the packets in which the marker is readable on the host's links.
-        let capture =
-            self.host_ns.run(move || Capture::start(&marker)).await?.context(operation)?;
-
         let address = self.node_address;
         let socket = self.ns.run(move || bind(address)).await?;
         let socket = socket.and_then(UdpSocket::from_std).context(operation)?;
@@ -135,12 +141,7 @@ impl Probe {
         session.send_spoofed().await?;
         session.check_reachability().await.context(operation)?;
         session.measure_mtu().await.context(operation)?;
-        let paths = session.paths;
-
-        let captured = tokio::task::spawn_blocking(move || capture.finish()).await;
-        let plaintext_packets =
-            captured.map_err(io::Error::other).context(operation)?.frames_with_marker;
-        Ok(ProbeReport { paths, plaintext_packets, mtu: self.mtu })
+        Ok(session.paths)
     }
 }
 

@@ -7,6 +7,7 @@
 
 mod plan;
 mod process;
+mod route_checks;
 
 use std::ffi::OsString;
 use std::io::{self, Read};
@@ -26,6 +27,7 @@ use swarm_wireguard::protocol::{Paths, Request, SOCKET_NAME, Status};
 use tokio::sync::Notify;
 
 use self::process::Process;
+pub(crate) use self::route_checks::RouteChecks;
 use crate::error::Result;
 use crate::kernel::netns::NetNs;
 use crate::record::RecordStore;
@@ -205,6 +207,10 @@ impl Tunnel {
         let receive = move || ipc::receive_message::<Status>(&mut stream);
         let (status, _) = tokio::task::spawn_blocking(receive).await??;
         Ok(status.paths)
+    }
+
+    pub fn route_checks(&self) -> RouteChecks {
+        RouteChecks::new(self.socket_path.clone())
     }
 
     /// Passes `files` to the tunnel process, so that they outlive the daemon.

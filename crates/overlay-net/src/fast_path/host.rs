@@ -17,6 +17,7 @@ use super::peers::Peers;
 use crate::error::{Context, Result};
 use crate::kernel::bpf::{Attached, Direction, Program, Symbol};
 use crate::network::Host;
+use crate::tunnel::Tunnel;
 
 /// The compiled `bpf/shortcut.c`.
 pub(super) const SHORTCUT_OBJECT: &[u8] = include_bytes!("../../bpf/shortcut.o");
@@ -87,11 +88,11 @@ impl HostPrograms {
     }
 
     /// Loads the programs for encrypted networks, unless they are loaded.
-    pub async fn load_inline(&mut self, host: &Host) -> Result<()> {
+    pub async fn load_inline(&mut self, host: &Host, tunnel: &Tunnel) -> Result<()> {
         if self.inline.is_none() {
-            let (link, maps) = (self.link, Arc::clone(&self.maps));
-            let loaded = host.links.ns().run(move || InlinePrograms::load(link, &maps)).await?;
-            self.inline = Some(loaded.context(|| "load the cipher".to_owned())?);
+            let (maps, checks) = (Arc::clone(&self.maps), tunnel.route_checks());
+            self.inline =
+                Some(InlinePrograms::load(host.links.ns(), self.link, maps, checks).await?);
         }
         Ok(())
     }

@@ -14,7 +14,7 @@ pub(super) const MAX_PEERS: u32 = 16_384;
 /// Maximum number of peers that wait for a probe. The others repeat their request.
 pub(super) const MAX_PROBE_REQUESTS: u32 = 1024;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, Immutable)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, FromBytes, IntoBytes, Immutable)]
 #[repr(C)]
 pub(super) struct PeerId {
     pub vni: u32,
@@ -27,7 +27,9 @@ pub(super) struct Peer {
     pub lease_end: u64,
     pub next_probe: u64,
     pub underlay: [u8; 4],
+    pub local_address: [u8; 4],
     pub host_link: u32,
+    pub network_link: u32,
     pub accepts_plaintext: u64,
 }
 

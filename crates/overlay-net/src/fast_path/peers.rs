@@ -18,12 +18,13 @@ use super::flow_cache::FlowCache;
 use super::host::{DataPathLink, HostPrograms};
 use super::inline::MAX_PACKET_SIZE;
 use super::inline::keys::Keys;
+use super::inline::route_watch::RouteWatch;
+use super::links::ShortcutLinks;
 use super::maps::{Counters, Maps, Peer, PeerId};
-use super::shortcut::VethPair;
 use super::{Fallback, FastPathCounters, FastPathStatus};
 use crate::error::{Context, Result};
 use crate::kernel::netns::NetNs;
-use crate::kernel::ping::{MIN_PING_SIZE, find_unreachable_with_size};
+use crate::kernel::ping::{MIN_PING_SIZE, find_unreachable_with_data};
 use crate::netlink::link::Links;
 use crate::netlink::xfrm;
 use crate::network::{Host, Network};
@@ -31,7 +32,7 @@ use crate::network::{Host, Network};
 /// Interval between the probes of a peer while there is traffic.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// The length of a lease. It outlasts a round of probes that waits for a silent peer.
-const LEASE: Duration = Duration::from_secs(5);
+pub(super) const LEASE: Duration = Duration::from_secs(5);
 // The keys of a daemon that has exited must outlast the leases of its senders.
 const _: () = assert!(LEASE.as_secs() < HOLD_TIME.as_secs());
 
@@ -61,9 +62,10 @@ pub(crate) struct Peers {
     vni: u32,
     node_address: Ipv4Addr,
     mtu: u32,
-    pair: VethPair,
+    links: ShortcutLinks,
     /// Set for an encrypted network.
     keys: Option<Keys>,
+    routes: Option<Arc<RouteWatch>>,
     cache: Arc<FlowCache>,
     /// The peers that have entries in the maps.
     targets: Mutex<Targets>,
@@ -74,10 +76,11 @@ impl Peers {
         host: &Host,
         programs: &HostPrograms,
         network: &Network,
-        pair: VethPair,
+        links: ShortcutLinks,
         keys: Option<Keys>,
         cache: FlowCache,
     ) -> Self {
+        let inline = programs.inline.as_ref().filter(|_| keys.is_some());
         Self {
             maps: Arc::clone(&programs.maps),
             host: host.links.clone(),
@@ -86,8 +89,9 @@ impl Peers {
             vni: network.record.vni,
             node_address: network.record.node_address,
             mtu: network.record.mtu,
-            pair,
+            links,
             keys,
+            routes: inline.map(|inline| Arc::clone(&inline.routes)),
             cache: Arc::new(cache),
             targets: Mutex::default(),
         }
@@ -140,10 +144,11 @@ impl Peers {
         }
     }
 
-    /// Probes all peers, and returns the status of each by its address in the network.
-    pub async fn status(&self) -> BTreeMap<Ipv4Addr, FastPathStatus> {
+    /// Probes all peers with `marker` in the packets of the shortcut, and returns the status of each
+    /// by its address in the network.
+    pub async fn status(&self, marker: &[u8]) -> BTreeMap<Ipv4Addr, FastPathStatus> {
         let targets = self.targets.lock().clone();
-        let Round { remaining, failed } = self.probe(targets).await;
+        let Round { remaining, failed } = self.probe(targets, marker).await;
 
         let mut status: BTreeMap<_, _> =
             failed.into_iter().map(|(address, reason)| (address, Err(reason))).collect();
@@ -160,7 +165,7 @@ impl Peers {
     pub(super) async fn renew_leases(&self, requests: BTreeMap<Ipv4Addr, u64>) {
         let mut probed = self.targets.lock().clone();
         probed.retain(|address, _| requests.contains_key(address));
-        let round = self.probe(probed.clone()).await;
+        let round = self.probe(probed.clone(), &[]).await;
 
         if !round.remaining.is_empty() {
             // The next renewal tries again.
@@ -188,15 +193,15 @@ impl Peers {
         }
     }
 
-    async fn probe(&self, targets: Targets) -> Round {
+    async fn probe(&self, targets: Targets, marker: &[u8]) -> Round {
         let mut round = Round { remaining: targets, failed: BTreeMap::new() };
-        if let Err(error) = self.run_checks(&mut round).await {
+        if let Err(error) = self.run_checks(&mut round, marker).await {
             round.fail(&error.into(), |_, _| true);
         }
         round
     }
 
-    async fn run_checks(&self, round: &mut Round) -> Result<()> {
+    async fn run_checks(&self, round: &mut Round, marker: &[u8]) -> Result<()> {
         // The shortcut would bypass the policies, and send in plaintext what they encrypt.
         let has_policies = self.host.ns().run(xfrm::has_policies).await?;
         if has_policies.context(|| "list IPsec policies".to_owned())? {
@@ -213,22 +218,37 @@ impl Peers {
         }
         round.fail(&Fallback::OtherRoute, |_, target| !direct.contains(&target.underlay));
 
-        self.ping(round, MIN_PING_SIZE, Fallback::Unreachable).await?;
+        self.ping(round, Vec::new(), Fallback::Unreachable).await?;
 
         let mut size = self.mtu;
-        if let Some(keys) = &self.keys {
+        if let (Some(keys), Some(routes)) = (&self.keys, &self.routes) {
+            self.watch_routes(round, routes).await;
             let refused = keys.refresh(round.remaining.keys().copied().collect()).await;
             round.fail(&Fallback::KeyRefused, |address, _| refused.contains(address));
             size = size.min(MAX_PACKET_SIZE);
         }
-        self.ping(round, size, Fallback::ProbeLost).await
+
+        let mut data = marker.to_vec();
+        data.resize((size - MIN_PING_SIZE) as usize, 0);
+        self.ping(round, data, Fallback::ProbeLost).await
     }
 
-    /// Fails the peers that do not answer a ping of `size` bytes, which selects the path.
-    async fn ping(&self, round: &mut Round, size: u32, reason: Fallback) -> Result<()> {
+    /// Fails the peers whose direct route the tunnel process doubts, or cannot watch.
+    async fn watch_routes(&self, round: &mut Round, routes: &RouteWatch) {
+        let peers = round.remaining.iter();
+        let peers = peers
+            .map(|(address, target)| (PeerId::new(self.vni, *address), target.node_id.clone()));
+        let doubted = routes.add(peers.collect()).await.ok();
+        round.fail(&Fallback::NoDirectRoute, |_, target| {
+            doubted.as_ref().is_none_or(|doubted| doubted.contains(&target.node_id))
+        });
+    }
+
+    /// Fails the peers that do not answer a ping with `data`, whose size selects the path.
+    async fn ping(&self, round: &mut Round, data: Vec<u8>, reason: Fallback) -> Result<()> {
         let source = self.node_address;
         let addresses: Vec<Ipv4Addr> = round.remaining.keys().copied().collect();
-        let ping = move || find_unreachable_with_size(source, &addresses, size);
+        let ping = move || find_unreachable_with_data(source, &addresses, &data);
         let silent = self.ns.run(ping).await?.context(|| "send probes".to_owned())?;
 
         round.fail(&reason, |address, _| silent.contains(address));
@@ -239,7 +259,9 @@ impl Peers {
     fn entry(&self, target: &Target) -> Peer {
         Peer {
             underlay: target.underlay.octets(),
-            host_link: self.pair.host_end,
+            local_address: self.node_address.octets(),
+            host_link: self.links.host_end,
+            network_link: self.links.network_end,
             accepts_plaintext: self.keys.is_none().into(),
             ..Peer::default()
         }

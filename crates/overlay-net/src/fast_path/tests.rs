@@ -7,18 +7,17 @@ use rand::{RngExt, SeedableRng};
 
 use super::host::{DataPathLink, SHORTCUT_OBJECT};
 use super::maps::{Maps, Peer, PeerId};
-use crate::kernel::bpf::Program;
+use crate::kernel::bpf::{Program, REDIRECT};
 use crate::naming::node_mac;
 
-/// Verdicts of a program.
+/// The verdict that leaves a packet to the kernel.
 pub const STANDARD_PATH: i32 = -1;
-pub const DROP: i32 = 2;
-pub const REDIRECT: i32 = 7;
 
 pub const VNI: u32 = 4097;
 pub const LINK: DataPathLink =
     DataPathLink { index: 1, address: Ipv4Addr::new(192, 0, 2, 1), port: 4789 };
 pub const PEER_UNDERLAY: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 2);
+pub const LOCAL: Ipv4Addr = Ipv4Addr::new(10, 0, 1, 2);
 pub const PEER: Ipv4Addr = Ipv4Addr::new(10, 0, 1, 3);
 pub const PEER_CONTAINER: Ipv4Addr = Ipv4Addr::new(10, 0, 1, 9);
 /// Length of the Ethernet, IPv4 and UDP headers.
@@ -48,7 +47,7 @@ fn set_checksum(frame: &mut [u8]) {
 /// Returns a frame from a container on the peer.
 pub fn inner_frame(source: Ipv4Addr, payload: &[u8]) -> Vec<u8> {
     let mut frame = datagram(source, Ipv4Addr::new(10, 0, 1, 8), 53, payload);
-    frame[..6].copy_from_slice(&node_mac(Ipv4Addr::new(10, 0, 1, 2)));
+    frame[..6].copy_from_slice(&node_mac(LOCAL));
     frame[6..12].copy_from_slice(&node_mac(PEER));
     frame
 }
@@ -93,7 +92,7 @@ fn decapsulates_only_frames_of_a_peer_and_leaves_the_rest_unchanged() {
         let mut frame = valid.clone();
         mutate(&mut random, &mut frame, 2 * HEADERS_LEN + 8);
 
-        let Some((verdict, output)) = program.run(&frame) else { continue };
+        let Ok((verdict, output)) = program.run(&frame, 0) else { continue };
         if verdict == STANDARD_PATH {
             assert_eq!(output, frame);
             passed += 1;

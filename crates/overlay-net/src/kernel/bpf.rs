@@ -20,6 +20,7 @@ const MAP_GET_NEXT_KEY: u32 = 4;
 const PROG_LOAD: u32 = 5;
 const PROG_ATTACH: u32 = 8;
 const PROG_DETACH: u32 = 9;
+const PROG_TEST_RUN: u32 = 10;
 const LINK_CREATE: u32 = 28;
 const PROG_TYPE_SCHED_CLS: u32 = 3;
 const F_NO_PREALLOC: u32 = 1;
@@ -28,6 +29,12 @@ const UPDATE_ANY: u64 = 0;
 const UPDATE_NOEXIST: u64 = 1;
 const INSTRUCTION_LEN: usize = 8;
 const NAME_LEN: usize = 16;
+/// The kernel makes a test packet of at most one page.
+const MAX_TEST_FRAME_LEN: usize = 4096;
+
+/// The verdicts of a program, from linux/pkt_cls.h.
+pub(crate) const DROP: i32 = 2;
+pub(crate) const REDIRECT: i32 = 7;
 
 /// A type whose bytes are its representation in a BPF program.
 pub(crate) trait Plain: FromBytes + IntoBytes + Immutable {}
@@ -132,6 +139,22 @@ struct AttachProgram {
     attach_type: u32,
 }
 
+#[derive(Default, IntoBytes, FromBytes)]
+#[repr(C)]
+struct TestRun {
+    program: RawFd,
+    verdict: i32,
+    input_len: u32,
+    output_len: u32,
+    input: u64,
+    output: u64,
+    repeat: u32,
+    duration: u32,
+    context_len: u32,
+    context_output_len: u32,
+    context: u64,
+}
+
 impl<K: Plain, V: Plain> Map<K, V> {
     pub fn new(kind: MapKind, max_entries: u32) -> io::Result<Self> {
         let mut request = CreateMap {
@@ -232,6 +255,29 @@ impl Program {
         self.0.as_raw_fd()
     }
 
+    /// Runs the program on a packet with `mark` that belongs to no link, and returns the verdict and
+    /// the resulting frame. Fails if the kernel cannot make a packet of `frame`.
+    pub fn run(&self, frame: &[u8], mark: u32) -> io::Result<(i32, Vec<u8>)> {
+        // The start of `struct __sk_buff`: the length and the type, which must be zero, and the mark.
+        let context = [0, 0, mark];
+        let mut output = vec![0; MAX_TEST_FRAME_LEN];
+        let mut request = TestRun {
+            program: self.0.as_raw_fd(),
+            input_len: frame.len() as u32,
+            output_len: output.len() as u32,
+            input: frame.as_ptr() as u64,
+            output: output.as_mut_ptr() as u64,
+            repeat: 1,
+            context_len: size_of_val(&context) as u32,
+            context: address(&context),
+            ..TestRun::default()
+        };
+        // SAFETY: The three buffers have the given lengths and outlive the call.
+        unsafe { bpf(PROG_TEST_RUN, &mut request) }?;
+        output.truncate(request.output_len as usize);
+        Ok((request.verdict, output))
+    }
+
     /// Runs the program on a link in the calling thread's namespace, after the programs that are
     /// already there. Requires Linux 6.6, and blocks for an RCU grace period.
     pub fn attach(&self, link: u32, direction: Direction) -> io::Result<Attached> {
@@ -264,7 +310,7 @@ impl Program {
 }
 
 /// Removes the last program of a link, if [`Program::attach_permanently`] has added it.
-pub(crate) fn detach_permanent_program(link: u32, direction: Direction) {
+fn detach_permanent_program(link: u32, direction: Direction) {
     let last_program = 0;
     let mut request = AttachProgram { link, program: last_program, attach_type: direction as u32 };
     // SAFETY: The request has no pointers. The command fails if the link has no such program.
@@ -289,4 +335,4 @@ unsafe fn bpf<T: IntoBytes + FromBytes>(command: u32, request: &mut T) -> io::Re
 }
 
 #[cfg(test)]
-mod testing;
+mod tests;

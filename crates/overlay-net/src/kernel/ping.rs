@@ -29,18 +29,16 @@ pub fn find_unreachable_from(
     source: Ipv4Addr,
     addresses: &[Ipv4Addr],
 ) -> io::Result<BTreeSet<Ipv4Addr>> {
-    find_unreachable_with_size(source, addresses, MIN_PING_SIZE)
+    find_unreachable_with_data(source, addresses, &[])
 }
 
-/// Like [`find_unreachable_from`], with IP packets of `size` bytes, at least [`MIN_PING_SIZE`].
-pub(crate) fn find_unreachable_with_size(
+/// Like [`find_unreachable_from`], with `data` in each request.
+pub(crate) fn find_unreachable_with_data(
     source: Ipv4Addr,
     addresses: &[Ipv4Addr],
-    size: u32,
+    data: &[u8],
 ) -> io::Result<BTreeSet<Ipv4Addr>> {
-    let mut request = ECHO_REQUEST.to_vec();
-    request.resize((size - IP_HEADER_LEN) as usize, 0);
-
+    let request = [&ECHO_REQUEST, data].concat();
     let socket = socket(
         AddressFamily::Inet,
         SockType::Datagram,

@@ -1,5 +1,7 @@
 //! Keeps the fast path in step with the node's networks and peers.
 
+use std::collections::BTreeMap;
+
 use super::{NodeNet, State};
 use crate::fast_path::NodeView;
 
@@ -10,6 +12,11 @@ impl NodeNet {
         if std::mem::replace(&mut state.fast_path.inline_encryption, is_enabled) != is_enabled {
             self.update_fast_path(&mut state).await;
         }
+    }
+
+    /// Returns the number of packets that inline encryption has dropped, by reason.
+    pub async fn inline_drops(&self) -> BTreeMap<String, u64> {
+        self.inner.state.lock().await.fast_path.drops()
     }
 
     /// Must follow every change of a network, of the peers or of the data-path address.

@@ -16,8 +16,14 @@ pub(crate) fn frame(vni: u32, from: SocketAddrV4, to: SocketAddrV4, payload: &[u
     let mut frame = vec![0x08, 0, 0, 0];
     frame.extend((vni << 8).to_be_bytes());
 
+    frame.extend(ethernet_frame(from, to, payload));
+    frame
+}
+
+/// Returns an Ethernet frame with a UDP datagram from one node address to another.
+pub(crate) fn ethernet_frame(from: SocketAddrV4, to: SocketAddrV4, payload: &[u8]) -> Vec<u8> {
     // Ethernet header with the EtherType of IPv4.
-    frame.extend(naming::node_mac(*to.ip()));
+    let mut frame = naming::node_mac(*to.ip()).to_vec();
     frame.extend(naming::node_mac(*from.ip()));
     frame.extend([0x08, 0x00]);
 

@@ -14,7 +14,7 @@ mod tap;
 mod timers;
 mod worker;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io::{self, Read};
 use std::net::UdpSocket;
 use std::os::fd::OwnedFd;
@@ -174,6 +174,17 @@ impl Process {
         self.wake_timers();
     }
 
+    /// Serves a [`Request::CheckRoutes`].
+    fn find_doubted(&self, mut nodes: BTreeSet<String>) -> BTreeSet<String> {
+        let config = self.config();
+        nodes.retain(|node| {
+            let Some(peer) = config.mesh.peer(node) else { return true };
+            self.check_route(peer);
+            peer.routes().doubts_direct_route()
+        });
+        nodes
+    }
+
     fn wake_timers(&self) {
         if let Some(thread) = self.timer_thread.get() {
             thread.unpark();
@@ -199,6 +210,9 @@ impl Process {
         if let Request::WaitForPaths(known) = &request {
             return Status { paths: self.paths.wait_for_change(known), ..Status::default() };
         }
+        if let Request::CheckRoutes(nodes) = request {
+            return Status { doubted: self.find_doubted(nodes), ..Status::default() };
+        }
 
         // A network changes with each of its tasks, and the full status grows with the cluster.
         let vni = if let Request::Network(network) = &request { Some(network.vni) } else { None };
@@ -212,7 +226,7 @@ impl Process {
 
     fn apply(&self, request: Request, mut files: Vec<OwnedFd>) -> Result<(), RequestError> {
         match request {
-            Request::Status | Request::WaitForPaths(_) => {}
+            Request::Status | Request::WaitForPaths(_) | Request::CheckRoutes(_) => {}
             Request::CheckRelays => {
                 for peer in self.config().mesh.peers().take(PREFERRED_RELAYS) {
                     self.recheck_route(peer);

@@ -15,7 +15,7 @@ use crate::key::{PrivateKey, PublicKey, SharedKey};
 /// File name of the control socket.
 pub const SOCKET_NAME: &str = "control.sock";
 /// Protocol version. The daemon replaces a process that reports a different version.
-pub const VERSION: u32 = 6;
+pub const VERSION: u32 = 7;
 /// Time for which the files of a [`Request::Hold`] stay open after the daemon has let go of them.
 pub const HOLD_TIME: Duration = Duration::from_secs(6);
 
@@ -29,6 +29,9 @@ pub enum Request {
     WaitForPaths(Paths),
     /// Probes the preferred relays, which thereby learn this node's current public address.
     CheckRelays,
+    /// Checks the routes to these nodes, as traffic in the tunnel would. Only `doubted` of the
+    /// response is set.
+    CheckRoutes(BTreeSet<String>),
     /// Configures the peers and keys. If the port is not [`Status::port`], the sockets from
     /// [`bind_sockets`](crate::bind_sockets) must be attached to the request.
     Mesh(Mesh),
@@ -72,6 +75,9 @@ pub struct Status {
     pub peers: BTreeMap<String, PeerStatus>,
     /// The peers without a direct route.
     pub paths: Paths,
+    /// The nodes of a [`Request::CheckRoutes`] whose direct route has lost a probe, or is not in use.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub doubted: BTreeSet<String>,
     /// Number of frames dropped since startup, by reason.
     pub dropped: BTreeMap<String, u64>,
     /// Error message, if the request was rejected.

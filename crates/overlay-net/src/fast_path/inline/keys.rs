@@ -23,14 +23,15 @@ use zeroize::{Zeroize, ZeroizeOnDrop};
 use super::{InlineMaps, Key, ReceiveKey};
 use crate::error::{Context, Result};
 use crate::fast_path::maps::PeerId;
+use crate::fast_path::peers::LEASE;
 use crate::naming;
 use crate::network::Network;
 
 /// The UDP port of the exchange, on each node's address in the network.
 const PORT: u16 = 790;
-/// The age at which both nodes delete a key, which is WireGuard's `REJECT_AFTER_TIME`.
-const DELETE_AFTER: Duration = Duration::from_secs(180);
-const EXPIRY_INTERVAL: Duration = Duration::from_secs(10);
+/// The age at which both nodes delete a key. Each lease starts with a new key, and ends long before.
+const DELETE_AFTER: Duration = LEASE.saturating_mul(2);
+const EXPIRY_INTERVAL: Duration = LEASE;
 const OFFER_TIMEOUT: Duration = Duration::from_millis(500);
 /// Maximum number of keys that are kept for one sender: the newest, and those of packets in flight.
 pub(super) const MAX_RECEIVE_KEYS: usize = 3;
@@ -58,6 +59,8 @@ struct Installed {
 
 #[derive(Debug, Default)]
 struct PeerKeys {
+    /// The sequence of counters for the messages to the peer.
+    sequence: u32,
     send: Option<Installed>,
     /// Oldest first.
     receive: VecDeque<Installed>,
@@ -111,7 +114,8 @@ impl Keys {
     }
 
     pub fn add_peer(&self, peer: Ipv4Addr) {
-        self.exchange.peers.lock().entry(peer).or_default();
+        let sequence = self.exchange.maps.assign_sequence();
+        self.exchange.peers.lock().insert(peer, PeerKeys { sequence, ..PeerKeys::default() });
     }
 
     /// Deletes all keys of a peer, and tells it to stop using them.
@@ -143,7 +147,9 @@ impl Exchange {
         offer.kind = OFFER;
 
         let (done, accepted) = oneshot::channel();
-        let pending = Offer { key: Box::new(self.key(peer, &offer)), at: Instant::now(), done };
+        let sequence = self.peers.lock().get(&peer)?.sequence;
+        let key = Box::new(self.key(peer, &offer, sequence));
+        let pending = Offer { key, at: Instant::now(), done };
         self.peers.lock().get_mut(&peer)?.offer = Some(pending);
         self.socket.send_to(offer.as_bytes(), (peer, PORT)).await.ok()?;
         let outcome = tokio::time::timeout(OFFER_TIMEOUT, accepted).await;
@@ -195,7 +201,7 @@ impl Exchange {
 
     fn accept_offer(&self, peer: Ipv4Addr, keys: &mut PeerKeys, offer: &Message) {
         // An index that is in use is refused, so no peer can replace the key of another.
-        let key = ReceiveKey::new(self.key(peer, offer));
+        let key = ReceiveKey::new(self.key(peer, offer, 0));
         if self.maps.receive_keys.add(&offer.index, &key).is_err() {
             return;
         }
@@ -226,8 +232,13 @@ impl Exchange {
         keys.send = None;
     }
 
-    fn key(&self, peer: Ipv4Addr, offer: &Message) -> Key {
-        Key { index: offer.index, peer: PeerId::new(self.vni, peer), secret: offer.secret }
+    fn key(&self, peer: Ipv4Addr, offer: &Message, sequence: u32) -> Key {
+        Key {
+            index: offer.index,
+            peer: PeerId::new(self.vni, peer),
+            secret: offer.secret,
+            sequence,
+        }
     }
 
     /// Sends a message without waiting. If it is lost, the peer's next probe fails.

@@ -1,4 +1,4 @@
-//! Tells the programs which network a veth belongs to, and which node may use a source address.
+//! Tells the programs which node may use a source address.
 //! The tunnel process checks the same for the packets that it decrypts.
 
 use std::collections::BTreeMap;
@@ -15,7 +15,6 @@ use crate::table::NetworkTable;
 pub(in crate::fast_path) struct Owners {
     maps: Arc<InlineMaps>,
     vni: u32,
-    host_link: u32,
     /// The table that `nodes` was computed from.
     table: Option<Arc<NetworkTable>>,
     /// The node address for each address that a peer may use.
@@ -23,9 +22,8 @@ pub(in crate::fast_path) struct Owners {
 }
 
 impl Owners {
-    pub fn new(maps: Arc<InlineMaps>, vni: u32, host_link: u32) -> io::Result<Self> {
-        maps.vnis.set(&host_link, &vni)?;
-        Ok(Self { maps, vni, host_link, table: None, nodes: BTreeMap::new() })
+    pub fn new(maps: Arc<InlineMaps>, vni: u32) -> Self {
+        Self { maps, vni, table: None, nodes: BTreeMap::new() }
     }
 
     /// After an error, this value must be dropped.
@@ -62,7 +60,6 @@ impl Owners {
 
 impl Drop for Owners {
     fn drop(&mut self) {
-        self.maps.vnis.remove(&self.host_link);
         for address in self.nodes.keys() {
             self.maps.owners.remove(&self.endpoint(*address));
         }

@@ -3,15 +3,16 @@
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
-use aws_lc_rs::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
+use super::self_test::MAX_PAYLOAD;
 use super::*;
 use crate::fast_path::flow_cache::FlowCache;
 use crate::fast_path::host::SHORTCUT_OBJECT;
 use crate::fast_path::maps::Peer;
 use crate::fast_path::tests::*;
+use crate::kernel::bpf::{DROP, REDIRECT};
 use crate::naming::node_mac;
 
 const TEST_OBJECT: &[u8] = include_bytes!("../../../bpf/cipher_test.o");
@@ -19,8 +20,6 @@ const INDEX: u32 = 77;
 const SECRET: [u8; 32] = [7; 32];
 /// The offset of the ciphertext in a frame.
 const TEXT_START: usize = HEADERS_LEN + 16;
-/// The largest UDP payload that the programs encrypt.
-const MAX_PAYLOAD: usize = MAX_PACKET_SIZE as usize - 28;
 
 /// The maps of a node that has one peer, and [`SECRET`] for both directions.
 struct Node {
@@ -32,14 +31,14 @@ impl Node {
     fn new() -> Self {
         let (shared, maps) = (Maps::new().unwrap(), InlineMaps::new().unwrap());
         let id = PeerId::new(VNI, PEER);
-        let peer = Peer { underlay: PEER_UNDERLAY.octets(), ..Peer::default() };
+        let (underlay, local_address) = (PEER_UNDERLAY.octets(), LOCAL.octets());
+        let peer = Peer { underlay, local_address, ..Peer::default() };
         shared.peers.add(&id, &peer).unwrap();
 
         maps.send_keys.add(&id, &key(SECRET)).unwrap();
         maps.receive_keys.add(&INDEX, &ReceiveKey::new(key(SECRET))).unwrap();
         let container = Endpoint { vni: VNI, address: PEER_CONTAINER.octets() };
         maps.owners.add(&container, &PEER.octets()).unwrap();
-        maps.vnis.add(&LINK.index, &VNI).unwrap();
         Self { shared, maps }
     }
 
@@ -49,20 +48,11 @@ impl Node {
 }
 
 fn key(secret: [u8; 32]) -> Key {
-    Key { index: INDEX, peer: PeerId::new(VNI, PEER), secret }
+    Key { index: INDEX, peer: PeerId::new(VNI, PEER), secret, sequence: 0 }
 }
 
-/// Returns the UDP payload for `frame`, as AWS-LC encrypts it.
 fn seal(secret: &[u8; 32], counter: u64, frame: &[u8]) -> Vec<u8> {
-    let mut text = frame.to_vec();
-    text.resize(frame.len().next_multiple_of(16), 0);
-
-    let mut nonce = [0; 12];
-    nonce[4..].copy_from_slice(&counter.to_le_bytes());
-    let key = LessSafeKey::new(UnboundKey::new(&CHACHA20_POLY1305, secret).unwrap());
-    let nonce = Nonce::assume_unique_for_key(nonce);
-    key.seal_in_place_append_tag(nonce, Aad::empty(), &mut text).unwrap();
-    [&5_u32.to_le_bytes()[..], &INDEX.to_le_bytes(), &counter.to_le_bytes(), &text].concat()
+    self_test::seal(INDEX, secret, counter, frame).unwrap()
 }
 
 fn message(counter: u64, frame: &[u8]) -> Vec<u8> {
@@ -79,7 +69,7 @@ fn frame_to_peer(payload: &[u8]) -> Vec<u8> {
 /// Runs a program of `bpf/cipher_test.c`.
 fn run_part(program: &Program, key: &[u8], counter: u64, text: &[u8]) -> Vec<u8> {
     let request = [&[0; 40][..], &counter.to_le_bytes(), key].concat();
-    let (verdict, output) = program.run(&[&request, text].concat()).unwrap();
+    let (verdict, output) = program.run(&[&request, text].concat(), VNI).unwrap();
     assert_eq!(verdict, 0);
     output[request.len()..].to_vec()
 }
@@ -142,10 +132,74 @@ fn encrypts_like_aws_lc_and_never_repeats_a_counter() {
         node.maps.send_keys.set(&PeerId::new(VNI, PEER), &key(secret)).unwrap();
 
         let frame = frame_to_peer(&random_bytes(&mut random, length));
-        let (verdict, output) = program.run(&frame).unwrap();
+        let (verdict, output) = program.run(&frame, VNI).unwrap();
         assert_eq!(verdict, REDIRECT);
         assert_eq!(output[HEADERS_LEN..], seal(&secret, counter as u64, &frame), "{length}");
     }
+}
+
+/// Otherwise the traffic to other peers would move a receiver's replay window.
+#[test]
+#[ignore = "needs root"]
+fn each_peer_has_consecutive_counters() {
+    let node = Node::new();
+    let program = node.load(INLINE_OBJECT, "encrypt");
+    let other = PeerId::new(VNI + 1, PEER);
+    node.shared.peers.add(&other, &Peer::default()).unwrap();
+    let other_key = Key { index: 1, peer: other, secret: SECRET, sequence: 1 };
+    node.maps.send_keys.add(&other, &other_key).unwrap();
+
+    let counters = [VNI, VNI + 1, VNI + 1, VNI].map(|vni| {
+        let (_, output) = program.run(&frame_to_peer(b"?"), vni).unwrap();
+        u64::from_le_bytes(output[TEXT_START - 8..TEXT_START].try_into().unwrap())
+    });
+    assert_eq!(counters, [0, 1 << 50, 1 << 50 | 1, 1]);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn counts_drops_by_reason() {
+    let node = Node::new();
+    let program = node.load(INLINE_OBJECT, "decrypt");
+    let run = |message: &[u8]| program.run(message, 0).unwrap().0;
+    let valid = |counter| message(counter, &inner_frame(PEER_CONTAINER, b"?"));
+
+    let mut forged = valid(0);
+    forged[TEXT_START] ^= 1;
+    let spoofed = message(1, &inner_frame(Ipv4Addr::new(10, 0, 1, 99), b"?"));
+    let verdicts = [&forged, &valid(0), &valid(0), &valid(0), &spoofed].map(|message| run(message));
+    assert_eq!(verdicts, [DROP, REDIRECT, DROP, DROP, DROP]);
+
+    // The key expires although no daemon deletes it.
+    let expired = ReceiveKey { expiry: 1, ..ReceiveKey::new(key(SECRET)) };
+    node.maps.receive_keys.set(&INDEX, &expired).unwrap();
+    assert_eq!(run(&valid(2)), DROP);
+
+    let drops = node.maps.drops.read().into_iter().filter(|(_, count)| *count > 0);
+    let drops: Vec<_> = drops.map(|(reason, count)| format!("{reason} {count}")).collect();
+    let expected =
+        ["inline-no-key 1", "inline-replayed 2", "inline-spoofed 1", "inline-unauthenticated 1"];
+    assert_eq!(drops, expected);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn self_test_rejects_a_cipher_that_agrees_only_with_itself() {
+    let load = |object: &[u8]| {
+        let (shared, maps) = (Maps::new().unwrap(), InlineMaps::new().unwrap());
+        let result = self_test::load(object, LINK, &shared, &maps);
+        assert!(maps.send_keys.pop().is_none() && maps.receive_keys.pop().is_none());
+        assert!(maps.drops.read().values().all(|count| *count == 0));
+        result.map(drop).map_err(|error| error.to_string())
+    };
+    assert_eq!(load(INLINE_OBJECT), Ok(()));
+
+    // Both directions get the same wrong constant of ChaCha20.
+    let mut faulty = INLINE_OBJECT.to_vec();
+    for offset in memchr::memmem::find_iter(INLINE_OBJECT, b"expa") {
+        faulty[offset] ^= 1;
+    }
+    assert_eq!(load(&faulty), Err("the kernel computes a wrong result".to_owned()));
 }
 
 #[test]
@@ -153,10 +207,10 @@ fn encrypts_like_aws_lc_and_never_repeats_a_counter() {
 fn drops_what_it_cannot_encrypt() {
     let node = Node::new();
     let program = node.load(INLINE_OBJECT, "encrypt");
-    assert_eq!(program.run(&frame_to_peer(&[0; MAX_PAYLOAD + 1])).unwrap().0, DROP);
+    assert_eq!(program.run(&frame_to_peer(&[0; MAX_PAYLOAD + 1]), VNI).unwrap().0, DROP);
 
     node.maps.send_keys.remove(&PeerId::new(VNI, PEER));
-    assert_eq!(program.run(&frame_to_peer(b"secret")).unwrap().0, DROP);
+    assert_eq!(program.run(&frame_to_peer(b"secret"), VNI).unwrap().0, DROP);
 }
 
 #[test]
@@ -167,8 +221,8 @@ fn decrypts_what_aws_lc_encrypts() {
 
     for length in 0..=MAX_PAYLOAD {
         let frame = inner_frame(PEER_CONTAINER, &random_bytes(&mut random, length));
-        let counter = (length as u64) << 40 | u64::from(random.random::<u32>());
-        assert_eq!(program.run(&message(counter, &frame)).unwrap(), (REDIRECT, frame));
+        let counter = (length as u64) << 39 | u64::from(random.random::<u32>());
+        assert_eq!(program.run(&message(counter, &frame), VNI).unwrap(), (REDIRECT, frame));
     }
 }
 
@@ -177,20 +231,48 @@ fn decrypts_what_aws_lc_encrypts() {
 fn accepts_each_counter_at_most_once() {
     let program = Node::new().load(INLINE_OBJECT, "decrypt");
     let frame = inner_frame(PEER_CONTAINER, b"once");
-    let is_accepted = |counter| program.run(&message(counter, &frame)).unwrap().0 == REDIRECT;
+    let is_accepted = |counter| program.run(&message(counter, &frame), VNI).unwrap().0 == REDIRECT;
     assert!([5, 0, 4].map(is_accepted) == [true; 3], "reordered messages should pass");
-    assert!(!is_accepted(u64::MAX));
 
     let mut random = StdRng::seed_from_u64(4);
     let mut seen = BTreeSet::from([5, 0, 4]);
-    for base in 0..5000 {
-        let counter = base + random.random_range(0..400);
+    for base in 0..20_000 {
+        let counter = base + random.random_range(0..6000);
         let is_newest = seen.last().is_some_and(|last| counter > *last);
         if is_accepted(counter) {
             assert!(seen.insert(counter), "{counter} was replayed");
         } else {
             assert!(!is_newest, "{counter} was dropped");
         }
+    }
+}
+
+/// The tunnel process tolerates 1,024.
+#[test]
+#[ignore = "needs root"]
+fn accepts_a_message_that_thousands_have_overtaken() {
+    let program = Node::new().load(INLINE_OBJECT, "decrypt");
+    let frame = inner_frame(PEER_CONTAINER, b"late");
+    for counter in (1..4000).chain([0]) {
+        assert_eq!(program.run(&message(counter, &frame), VNI).unwrap().0, REDIRECT, "{counter}");
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn key_cannot_carry_the_offer_of_its_successor() {
+    let node = Node::new();
+    let program = node.load(INLINE_OBJECT, "decrypt");
+    node.maps.owners.add(&Endpoint { vni: VNI, address: PEER.octets() }, &PEER.octets()).unwrap();
+
+    for (counter, destination) in (0..).zip([node_mac(LOCAL), [0xff; 6]]) {
+        let mut offer = datagram(PEER, LOCAL, 790, &[1; 40]);
+        offer[..12].copy_from_slice(&[destination, node_mac(PEER)].concat());
+        assert_eq!(
+            program.run(&message(counter, &offer), VNI).unwrap().0,
+            DROP,
+            "{destination:x?}"
+        );
     }
 }
 
@@ -209,7 +291,7 @@ fn drops_source_addresses_of_other_nodes() {
     let truncated = inner_frame(PEER_CONTAINER, &[1; 100])[..64].to_vec();
     let frames = [inner_frame(other_container, b"?"), other_mac, unassigned, truncated];
     for (counter, frame) in (0..).zip(frames) {
-        assert_eq!(program.run(&message(counter, &frame)).unwrap().0, DROP, "frame {counter}");
+        assert_eq!(program.run(&message(counter, &frame), VNI).unwrap().0, DROP, "frame {counter}");
     }
 }
 
@@ -228,18 +310,18 @@ fn accepts_no_modified_message() {
         let span = if random.random() { TEXT_START } else { valid.len() };
         mutate(&mut random, &mut frame, span);
 
-        match program.run(&frame) {
-            Some((REDIRECT, output)) => {
+        match program.run(&frame, VNI) {
+            Ok((REDIRECT, output)) => {
                 assert_eq!((&frame[HEADERS_LEN..], output), (&valid[HEADERS_LEN..], inner));
             }
-            Some((STANDARD_PATH, output)) => assert_eq!(output, frame),
-            Some((verdict, _)) => {
+            Ok((STANDARD_PATH, output)) => assert_eq!(output, frame),
+            Ok((verdict, _)) => {
                 assert_eq!(verdict, DROP);
                 dropped += 1;
                 // A forged message must not use up a counter.
-                assert_eq!(program.run(&valid).unwrap().0, REDIRECT);
+                assert_eq!(program.run(&valid, VNI).unwrap().0, REDIRECT);
             }
-            None => {}
+            Err(_) => {}
         }
     }
     assert!(dropped > 1000, "{dropped}");
@@ -259,7 +341,7 @@ fn accepts_only_the_own_frames_of_an_authenticated_sender() {
         let mut inner = valid.clone();
         mutate(&mut random, &mut inner, HEADERS_LEN);
 
-        let Some((verdict, output)) = program.run(&message(counter, &inner)) else { continue };
+        let Ok((verdict, output)) = program.run(&message(counter, &inner), VNI) else { continue };
         if verdict == DROP {
             dropped += 1;
             continue;
@@ -284,12 +366,14 @@ fn verifier_accepts_the_programs_of_a_network() {
     let node = Node::new();
     let mut symbols = node.maps.symbols(LINK, &node.shared);
     symbols.extend(node.shared.flows.symbols());
-    for name in ["VNI", "MTU", "TRUNK_LINK", "SHORTCUT_LINK"] {
+    for name in ["VNI", "MTU", "TRUNK_LINK", "SHORTCUT_LINK", "INNER_LINK"] {
         symbols.push((name, Symbol::Number(1000)));
     }
 
     FlowCache::load(&symbols).unwrap();
-    Program::load(INLINE_OBJECT, "divert", &symbols).unwrap();
+    for name in ["divert", "acknowledge"] {
+        Program::load(INLINE_OBJECT, name, &symbols).unwrap();
+    }
     for name in ["encapsulate", "transmit", "decapsulate", "deliver"] {
         Program::load(SHORTCUT_OBJECT, name, &symbols).unwrap();
     }

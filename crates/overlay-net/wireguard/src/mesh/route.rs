@@ -161,6 +161,12 @@ impl Routes {
         self.rounds >= UNREACHABLE_ROUND
     }
 
+    /// Returns whether packets that bypass the tunnel may not arrive. This precedes a failover by
+    /// two rounds.
+    pub fn doubts_direct_route(&self) -> bool {
+        self.rounds > 1 || self.current.is_none_or(|route| route.is_relayed)
+    }
+
     /// Returns whether [`Self::poll`] must be called again soon.
     pub fn is_checking(&self) -> bool {
         self.needs_check || (1..UNREACHABLE_ROUND).contains(&self.rounds)

@@ -1,5 +1,8 @@
 //! Tests of inline encryption between two hosts.
 
+mod host_links;
+mod path_selection;
+
 use std::collections::BTreeSet;
 use std::os::fd::{AsRawFd, OwnedFd};
 
@@ -15,7 +18,11 @@ use crate::node::tests::spoofing::send_spoofed;
 const PAYLOAD: usize = 42;
 
 pub(super) async fn encrypted_pair() -> Pair {
-    let cluster = TestCluster::new(2).await;
+    encrypted_pair_among(2).await
+}
+
+async fn encrypted_pair_among(host_count: usize) -> Pair {
+    let cluster = TestCluster::new(host_count).await;
     cluster.start_tunnels().await;
     for host in &cluster.hosts {
         host.net.set_inline_encryption(true).await;
