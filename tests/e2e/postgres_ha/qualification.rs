@@ -39,6 +39,7 @@ fn failures_lose_no_commit_and_a_restore_undoes_a_delete() {
     let time = wait_for_a_second_without_writes(&testbed, "db");
     let rows = testbed.sql("db", ORDERS);
     testbed.sql("db", "DELETE FROM orders");
+    queue_other_version_of_an_old_segment(&testbed);
     testbed.exec("db", "postgres-ha flush").ok();
     testbed.install("copy", &format!("-e RESTORE_FROM=db -e RESTORE_TIME={time}")).ok();
     assert!(testbed.sql("copy", ORDERS) == rows, "the restored rows differ");
@@ -192,6 +193,18 @@ fn rotation_has_no_errors_and_an_upgrade_keeps_all_rows() {
 }
 
 /// Asserts that the database has every acknowledged row, and never had two primaries.
+/// Does what some sequences of failovers do: the primary gets a segment of an ended timeline to
+/// archive, of which the archive has another version.
+fn queue_other_version_of_an_old_segment(testbed: &Testbed) {
+    let name = "000000010000000000000002";
+    let script = format!(
+        "pgbackrest archive-get {name} pg_wal/{name} && \
+         printf x | dd of=pg_wal/{name} bs=1 seek=16777215 conv=notrunc && \
+         rm -f pg_wal/archive_status/{name}.done && touch pg_wal/archive_status/{name}.ready"
+    );
+    testbed.sql("db", &format!("COPY (SELECT WHERE false) TO PROGRAM '{script}'"));
+}
+
 fn assert_all_commits_exist(testbed: &Testbed, stack: &str) {
     let records = testbed.records();
     let count = records.assert_none_lost(&testbed.sql(stack, ORDERS));

@@ -41,6 +41,13 @@ class Decisions(unittest.TestCase):
         self.assertEqual(archive.missing_segments(local, archived), [segment(1, 6)])
         self.assertEqual(archive.missing_segments(local, []), [])
 
+    def test_only_segments_of_ended_timelines_are_superseded(self) -> None:
+        histories = ["00000002.history", "0000000A.history"]
+        for name in [segment(9, 5), segment(9, 5) + ".partial"]:
+            self.assertTrue(archive.is_superseded(name, histories), name)
+        for name in [segment(10, 5), "00000002.history"]:
+            self.assertFalse(archive.is_superseded(name, histories), name)
+
     def test_export_omits_internal_roles_but_no_data(self) -> None:
         internal = [b"CREATE ROLE postgres;\n", b"ALTER ROLE replicator WITH LOGIN;\n"]
         kept = [b"CREATE ROLE postgres_reader;\n", b"\\connect app\n", b"CREATE ROLE postgres;\n"]

@@ -23,10 +23,13 @@ def parse_arguments() -> argparse.Namespace:
     commands.add_parser("import", help="read a dump into a new stack")
     commands.add_parser("open", help="let applications connect again after an export")
 
-    # The image and Patroni run these, which have no help.
+    # The image, Patroni and PostgreSQL run these, which have no help.
     commands.add_parser("member")
     commands.add_parser("restore")
     commands.add_parser("announce-stop")
+    excuse = commands.add_parser("excuse-failure")
+    excuse.add_argument("exit_code", type=int)
+    excuse.add_argument("file")
     commands.add_parser("finish-bootstrap").add_argument("connection")
     return parser.parse_args(sys.argv[1:2] if sys.argv[1:2] == ["psql"] else None)
 
@@ -58,6 +61,8 @@ def run(arguments: argparse.Namespace) -> None:
             archive.restore(current)
         case "announce-stop":
             upkeep.announce_stop(current.member)
+        case "excuse-failure":
+            archive.excuse_failure(arguments.exit_code, arguments.file)
         case "finish-bootstrap":
             with database.connect() as cursor:
                 database.create_app(cursor, current.app_password)

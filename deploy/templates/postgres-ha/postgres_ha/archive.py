@@ -25,6 +25,8 @@ TIMELINE_DIGITS = 8
 # The status codes of `pgbackrest info`.
 STATUS_NO_STANZA = 1
 STATUS_NO_STANZA_DATA = 3
+# The exit code of `pgbackrest archive-push` if the archive has the segment with other contents.
+EXIT_DUPLICATE = 45
 
 Backup = dict[str, Any]
 
@@ -114,6 +116,25 @@ def missing_segments(local: Iterable[str], archived: Iterable[str]) -> list[str]
     start = min((name[TIMELINE_DIGITS:] for name in present), default=None)
     candidates = set(filter(SEGMENT.fullmatch, local)) - present
     return sorted(name for name in candidates if start and name[TIMELINE_DIGITS:] >= start)
+
+
+def excuse_failure(exit_code: int, name: str) -> None:
+    """Fails unless PostgreSQL may skip the file that `pgbackrest archive-push` has rejected."""
+    histories = [path.name for path in WAL.glob("*.history")]
+    if exit_code != EXIT_DUPLICATE or not is_superseded(name, histories):
+        raise Failure(f"failed to archive {name}")
+    logging.info("the archive keeps its version of %s, whose timeline has ended", name)
+
+
+def is_superseded(name: str, histories: Iterable[str]) -> bool:
+    """Returns whether a file of the log is a segment of a timeline that has ended.
+
+    After a failover, the members have different versions of the old timeline's last segment, and
+    PostgreSQL would retry a rejected one forever. The versions differ only after the switch, from
+    where a restore reads the next timeline.
+    """
+    is_segment = SEGMENT.fullmatch(name.removesuffix(".partial")) is not None
+    return is_segment and any(history[:TIMELINE_DIGITS] > name[:TIMELINE_DIGITS] for history in histories)
 
 
 def backlog_seconds() -> float:

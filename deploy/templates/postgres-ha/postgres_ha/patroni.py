@@ -33,7 +33,7 @@ CLUSTER_SETTINGS = {
         "remove_data_directory_on_rewind_failure": True,
         "parameters": {
             "archive_mode": "on",
-            "archive_command": "pgbackrest archive-push %p",
+            "archive_command": "pgbackrest archive-push %p || postgres-ha excuse-failure $? %f",
             "archive_timeout": "60s",
             # An absent member must not fill the primary's disk. It gets a new copy instead.
             "max_slot_wal_keep_size": "4GB",
