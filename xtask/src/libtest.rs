@@ -31,8 +31,14 @@ impl TestBinary {
     /// Builds the single test target that the Cargo flags in `selection` select.
     pub fn build(compiler: Compiler, selection: &[&str]) -> Result<Self> {
         let mut command = compiler.configure(cargo());
-        command.args(["test", "--locked", "--no-run", "--message-format=json-render-diagnostics"]);
-        let output = process::capture(command.args(selection).stderr(Stdio::inherit()))?;
+        command.arg("test").args(selection);
+        Self::build_with(command)
+    }
+
+    /// Like [`Self::build`], with a prepared command `cargo test`.
+    pub fn build_with(mut command: Command) -> Result<Self> {
+        command.args(["--locked", "--no-run", "--message-format=json-render-diagnostics"]);
+        let output = process::capture(command.stderr(Stdio::inherit()))?;
 
         let path =
             output.lines().find_map(test_executable).context("cargo built no test binary")?;

@@ -100,7 +100,7 @@ usage: cargo xtask COMMAND
                      Run a mixed workload with faults, and check for lost writes, failed
                      requests, wrong diagnoses and leaks (default: 20 nodes, 1h)
   vm [SUITE…]        Test the daemon and engine in a cgroup v2 VM (slow); suites:
-                     smoke, limits, delegation, security, apparmor, lan, engine, arm64
+                     smoke, limits, delegation, security, apparmor, lan, engine, arm64, kernels
   vm e2e [--bin-dir DIR] [--pause] [PREFIX…]
                      Run the core end-to-end tests, or those whose names have a prefix, in a
                      VM with systemd (slow; requires root)

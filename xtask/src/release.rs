@@ -15,7 +15,7 @@ pub mod clients;
 pub mod next_version;
 mod sbom;
 mod site;
-mod toolchain;
+pub mod toolchain;
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -8,11 +8,13 @@
 //! - [`arm64`]: a separate suite that tests the aarch64 release.
 //! - [`hosts`]: separate suites on complete Debian systems, which always require root.
 //! - [`kernel`]: downloads and unpacks the kernel.
+//! - [`kernels`]: a separate suite that tests the fast path on several kernels.
 //! - [`machine`]: boots the VM and collects its results.
 
 pub mod arm64;
 pub mod hosts;
 mod kernel;
+pub mod kernels;
 mod machine;
 
 use std::path::Path;
@@ -42,6 +44,7 @@ pub fn run(names: &[String]) -> Result<()> {
     }
 
     match names {
+        [name] if name == kernels::SUITE => kernels::run(),
         [name, args @ ..] if name == hosts::SUITE => hosts::run(args),
         [name, args @ ..] if name == hosts::e2e::SUITE => hosts::e2e::run(args),
         [name, args @ ..] if name == hosts::fast_path::SUITE => hosts::fast_path::run(args),
@@ -106,6 +109,7 @@ fn select_suites(names: &[String]) -> Result<Vec<&str>> {
             hosts::e2e::SUITE,
             hosts::fast_path::SUITE,
             hosts::SUITE,
+            kernels::SUITE,
             hosts::upgrade::SUITE,
         ]
         .join(", ");

@@ -35,6 +35,7 @@ const ONLINE: &str = "online";
 
 /// Suites that also run as soon as their subject changes, with the Git pathspecs of that subject.
 const SUBJECTS: &[(&str, &[&str])] = &[
+    ("kernels", &["crates/overlay-net/bpf/*", "crates/overlay-net/src/fast_path*"]),
     ("arm64", &["xtask/src/architecture.rs", "xtask/src/release*", "xtask/src/vm/arm64.rs"]),
     ("clients", &["crates/*windows*", "tests/e2e/windows*", "xtask/src/release/clients.rs"]),
     ("docker-lab", &["crates/lab/src/docker*", "deploy/image", "tests/e2e/docker_lab*"]),

@@ -68,6 +68,7 @@ pub const SUITES: &[Suite] = &[
     Suite { name: "hosts-upgrade", uses_seed: false, run: run_hosts_upgrade },
     Suite { name: "e2e", uses_seed: false, run: run_e2e },
     Suite { name: "benchmarks", uses_seed: false, run: run_benchmarks },
+    Suite { name: "kernels", uses_seed: false, run: |_, _| vm::kernels::run() },
     Suite { name: "arm64", uses_seed: false, run: run_arm64 },
     Suite { name: "fuzz", uses_seed: false, run: run_fuzz },
     Suite { name: "soak", uses_seed: true, run: run_soak },

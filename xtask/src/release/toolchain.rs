@@ -62,13 +62,19 @@ pub fn build_binaries(architecture: Architecture, profile: Profile) -> Result<Pa
         return profile.bin_dir(None);
     }
 
-    let target = format!("{architecture}-unknown-linux-gnu");
-    let linker = format!("CARGO_TARGET_{}_LINKER", target.to_uppercase().replace('-', "_"));
-    command.env(linker, install_gcc(architecture)?);
+    let target = select_foreign_target(&mut command, architecture)?;
     command.env("LIBSECCOMP_LIB_PATH", fetch_libseccomp(architecture)?);
-    rust_std::select_target(&mut command, &target)?;
     process::run(&mut command)?;
     profile.bin_dir(Some(&target))
+}
+
+/// Makes a Cargo command compile and link for another architecture, and returns the target's name.
+pub fn select_foreign_target(cargo: &mut Command, architecture: Architecture) -> Result<String> {
+    let target = format!("{architecture}-unknown-linux-gnu");
+    let linker = format!("CARGO_TARGET_{}_LINKER", target.to_uppercase().replace('-', "_"));
+    cargo.env(linker, install_gcc(architecture)?);
+    rust_std::select_target(cargo, &target)?;
+    Ok(target)
 }
 
 /// Builds `swarmctl` with musl and returns its path. A static glibc would still load the NSS

@@ -79,6 +79,27 @@ pub fn download_and_extract_foreign(
     extract(dir)
 }
 
+/// Returns the packages that installing `package` from a Debian release needs, including itself.
+pub fn dependencies_in_release(
+    release: &str,
+    architecture: Architecture,
+    package: &str,
+) -> Result<Vec<String>> {
+    let state_dir = directory::tools().join(format!("apt-{release}-{architecture}"));
+    fetch_release_lists(release, architecture, &state_dir)?;
+    simulate_install(release_apt(&state_dir, architecture), &[package])
+}
+
+/// Returns the packages that the command `apt_get` would install for `packages`.
+pub(super) fn simulate_install(mut apt_get: Command, packages: &[&str]) -> Result<Vec<String>> {
+    apt_get.args(["install", "--simulate", "--no-install-recommends"]).args(packages);
+    let plan = process::capture(&mut apt_get)?;
+
+    // The line of a package is `Inst NAME (VERSION …)`.
+    let names = plan.lines().filter_map(|line| line.strip_prefix("Inst ")?.split(' ').next());
+    Ok(names.map(str::to_owned).collect())
+}
+
 fn fetch_release_lists(release: &str, architecture: Architecture, state_dir: &Path) -> Result<()> {
     let (_, repository) = debian_repository()?;
     fs::create_dir_all(state_dir.join("lists/partial"))?;

@@ -52,12 +52,7 @@ impl ForeignPackages {
 
     /// Downloads packages and all packages that they depend on into the existing directory `dir`.
     pub fn download_with_dependencies(&self, packages: &[&str], dir: &Path) -> Result<()> {
-        let mut resolve = self.command("apt-get");
-        resolve.args(["install", "--simulate", "--no-install-recommends"]).args(packages);
-        let plan = process::capture(&mut resolve)?;
-
-        // The line of a package is `Inst NAME (VERSION …)`.
-        let names = plan.lines().filter_map(|line| line.strip_prefix("Inst ")?.split(' ').next());
+        let names = apt::simulate_install(self.command("apt-get"), packages)?;
         let mut download = self.command("apt-get");
         process::capture(download.arg("download").args(names).current_dir(dir)).map(drop)
     }

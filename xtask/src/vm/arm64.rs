@@ -31,9 +31,6 @@ const GUEST_SUITES: &str = "arm64,smoke";
 /// Builds the release and the VM, and runs the checks.
 pub fn run() -> Result<()> {
     setup::run(setup::Purpose::Build)?;
-    if !process::is_installed(EMULATOR) {
-        setup::install(&["qemu-system-arm"])?;
-    }
 
     let directory = workspace::metadata()?.target_dir.join("vm/arm64");
     let options = Options { compression: 1, formats: vec![Format::Tar], ..Options::default() };
@@ -54,7 +51,7 @@ pub fn run() -> Result<()> {
     pack.current_dir(workspace::root()).arg("tests/vm/arm64/pack.sh");
     process::run(pack.args([&release, &system, &armhf, &directory]))?;
 
-    let result = machine::run_emulator(emulator(&directory));
+    let result = boot(&directory, GUEST_SUITES);
     fs::remove_file(directory.join("initramfs")).context("failed to remove the initramfs")?;
     result
 }
@@ -67,13 +64,18 @@ fn fetch_system(dir: &Path) -> Result<()> {
     packages.extract(&[&SYSTEM_PACKAGES[..], &INSTALL_PACKAGES, &[kernel]].concat(), dir)
 }
 
-fn emulator(directory: &Path) -> Command {
+/// Like [`machine::run`], for an arm64 machine. `suites` are separated by commas.
+pub(super) fn boot(directory: &Path, suites: &str) -> Result<()> {
+    if !process::is_installed(EMULATOR) {
+        setup::install(&["qemu-system-arm"])?;
+    }
+
     let mut command = Command::new(EMULATOR);
     // This CPU also runs 32-bit programs, and has no pointer authentication, which is slow to
     // emulate.
     command.args(["-accel", "tcg,thread=multi", "-machine", "virt", "-cpu", "cortex-a72"]);
     let parameters = "console=ttyAMA0 panic=-1 quiet TIMEOUT_FACTOR=4";
-    command.arg("-append").arg(format!("{parameters} SUITES={GUEST_SUITES}"));
+    command.arg("-append").arg(format!("{parameters} SUITES={suites}"));
     machine::add_boot_options(&mut command, directory);
-    command
+    machine::run_emulator(command)
 }

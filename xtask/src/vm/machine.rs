@@ -49,12 +49,17 @@ fn boots_with_kvm(kernel: &Path) -> bool {
 /// Boots `vmlinuz` and `initramfs` from `directory`, runs the suites and prints their output. Fails
 /// if a check fails, no check runs, or the VM exits or times out before it finishes.
 pub fn run(directory: &Path, suites: &[&str]) -> Result<()> {
+    run_with_parameters(directory, &format!("SUITES={}", suites.join(",")))
+}
+
+/// Like [`run`], with any kernel parameters. The kernel passes those that it does not know to init
+/// as environment variables.
+pub fn run_with_parameters(directory: &Path, parameters: &str) -> Result<()> {
     let mut command = Command::new(EMULATOR);
     let accelerator =
         if is_kvm_usable(&directory.join("vmlinuz")) { "kvm" } else { "tcg,thread=multi" };
     command.args(["-accel", accelerator, "-cpu", "max"]);
-    // The kernel passes unrecognized parameters to init as environment variables.
-    command.arg("-append").arg(format!("console=ttyS0 panic=-1 quiet SUITES={}", suites.join(",")));
+    command.arg("-append").arg(format!("console=ttyS0 panic=-1 quiet {parameters}"));
     add_boot_options(&mut command, directory);
     run_emulator(command)
 }

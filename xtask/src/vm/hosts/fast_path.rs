@@ -42,7 +42,6 @@ pub fn run(args: &[String]) -> Result<()> {
 
 fn start_services(cluster: &Cluster) -> Result<()> {
     cluster.load_image("deploy/demo/busybox.sh", &[cluster.manager(), cluster.worker()])?;
-    process::run(&mut cluster.swarmctl("cluster update --inline-encryption"))?;
 
     for (network, option) in NETWORKS {
         let create = format!("swarmctl service create --quiet --network {network}");

@@ -36,7 +36,9 @@ impl Node {
         shared.peers.add(&id, &peer).unwrap();
 
         maps.send_keys.add(&id, &key(SECRET)).unwrap();
-        maps.receive_keys.add(&INDEX, &ReceiveKey::new(key(SECRET))).unwrap();
+        // A test can take longer than the life of a key.
+        let lasting = ReceiveKey { expiry: u64::MAX, ..ReceiveKey::new(key(SECRET)) };
+        maps.receive_keys.add(&INDEX, &lasting).unwrap();
         let container = Endpoint { vni: VNI, address: PEER_CONTAINER.octets() };
         maps.owners.add(&container, &PEER.octets()).unwrap();
         Self { shared, maps }
