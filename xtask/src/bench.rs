@@ -3,8 +3,8 @@
 //!
 //! - [`case`]: the table of all cases. [`options`]: the command line.
 //! - [`system`], [`peer`]: this project and Docker as systems under test.
-//! - [`requests`], [`images`], [`containers`], [`service`], [`stacks`]: the cases that run on both
-//!   systems.
+//! - [`requests`], [`images`], [`containers`], [`service`], [`stacks`], [`sweep`]: the cases that run
+//!   on both systems.
 //! - [`cluster`], [`failover`], [`churn`]: cases for this project alone.
 //! - [`program`]: cases that are programs of other packages. [`releases`]: the input of one.
 //! - [`netns`], [`memory`]: processes of the machine.
@@ -32,6 +32,7 @@ mod report;
 mod requests;
 mod service;
 mod stacks;
+mod sweep;
 mod system;
 
 use std::path::{Path, PathBuf};
@@ -77,6 +78,9 @@ pub fn run(args: &[String]) -> Result<()> {
 
     // The results of the earlier cases are printed even if one has failed.
     println!("\n{}", report.table());
+    if let Some(ranking) = sweep::ranking(&report) {
+        println!("\n{ranking}");
+    }
     result?;
 
     if let Some(path) = &options.save {

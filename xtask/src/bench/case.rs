@@ -12,7 +12,7 @@ use super::options::Options;
 use super::program::{Input, Program};
 use super::report::Report;
 use super::system::{Swarmd, System};
-use super::{churn, cluster, containers, failover, images, requests, service, stacks};
+use super::{churn, cluster, containers, failover, images, requests, service, stacks, sweep};
 
 /// Parent of the scratch directory. Unlike `/tmp`, it is on a disk, and unlike the target
 /// directory, an unprivileged database server can access it.
@@ -35,6 +35,11 @@ const CASES: &[Case] = &[
         .with_floor(containers::health_checks_floor),
     compared("containers/start", "Start times, exec, attach and memory", service::measure),
     compared("cluster/stacks", "Commands, idle cost and a reboot with 100 stacks", stacks::measure),
+    compared(
+        "cluster/sweep",
+        "Every operation through each interface, at two sizes",
+        sweep::measure,
+    ),
     own("cluster/nodes", "50 daemons: [NODES] [TASKS] [IDLE_SECONDS]", cluster::measure),
     own("cluster/failover", "The leader is killed: [ROUNDS]", failover::measure),
     own("cluster/churn", "Memory while services come and go: [CYCLES]", churn::measure),
@@ -88,7 +93,7 @@ const CASES: &[Case] = &[
     program(
         "network/streams",
         "Throughput against kernel VXLAN and wireguard-go",
-        Program::example("swarm-overlay-net", "streams"),
+        Program::example("swarm-overlay-net", "streams").with_tools(&["wireguard-go"]),
     ),
     program(
         "network/dns",

@@ -12,7 +12,7 @@ use anyhow::{Result, ensure};
 
 use self::application::{Application, PORT};
 use super::case::Settings;
-use super::metric::FLOOR;
+use super::metric::{FLOOR, SUBJECT};
 use super::netns::{Server, retry};
 use super::report::{Metric, Report};
 use super::service::{time_when_idle, wait_for_idle_cpu};
@@ -22,6 +22,7 @@ use crate::{process, workspace};
 
 const UNCACHED_BUILD: &str = "build without cache";
 const REBUILD: &str = "rebuild after changing one file";
+const NATIVE_REBUILD: &str = "rebuild after changing one file, with the own client";
 const LIMITED_PULL: &str = "pull and run at 200 Mbit/s";
 const UNLIMITED_PULL: &str = "pull and run, unlimited";
 const DEPLOYMENT: &str = "changed source until three nodes serve it";
@@ -45,19 +46,40 @@ pub fn measure_build(
     let seconds = time_when_idle(&mut build)?;
     report.add(Metric::for_system(system.name(), UNCACHED_BUILD, "s", vec![seconds]));
 
+    let rebuilds = time_rebuilds(system, settings, &application, &mut build, "docker")?;
+    report.add(Metric::for_system(system.name(), REBUILD, "s", rebuilds.clone()));
+
+    let mut native_rebuilds = rebuilds;
+    if system.name() == SUBJECT {
+        let mut build = system.cli_command(&["build", "--quiet", "--tag", "application"])?;
+        // Each client sends the whole context once.
+        process::capture(build.arg(&application.context))?;
+        native_rebuilds = time_rebuilds(system, settings, &application, &mut build, "native")?;
+    }
+    report.add(Metric::for_system(system.name(), NATIVE_REBUILD, "s", native_rebuilds));
+    application.set_version("initial")
+}
+
+/// Times `build` after each of several changes, whose texts start with `prefix`.
+fn time_rebuilds(
+    system: &dyn System,
+    settings: &Settings,
+    application: &Application,
+    build: &mut Command,
+    prefix: &str,
+) -> Result<Vec<f64>> {
     let mut rebuilds = Vec::new();
     for change in 0..settings.size(1, CHANGES) {
-        let version = format!("rebuild-{change}");
+        let version = format!("{prefix}-{change}");
         application.set_version(&version)?;
-        rebuilds.push(time_when_idle(&mut build)?);
+        rebuilds.push(time_when_idle(build)?);
 
         // A stale cache hit would be fast too.
         let read = ["run", "--rm", "application", "cat", "/app/index.html"];
         let content = process::capture(&mut system.docker_command(&read)?)?;
         ensure!(content == version, "the image has {content:?} instead of {version:?}");
     }
-    report.add(Metric::for_system(system.name(), REBUILD, "s", rebuilds));
-    application.set_version("initial")
+    Ok(rebuilds)
 }
 
 /// Measures a copy of the build context with `tar`, and a `stat` of each of its files.
@@ -207,15 +229,19 @@ fn build_command(
     application: &Application,
     tag: &str,
 ) -> Result<Command> {
-    // Buildx keeps state in the CLI's configuration directory.
-    let config_dir = settings.work_dir.join("docker");
-    let config = serde_json::json!({"cliPluginsExtraDirs": [tools::path("cli-plugins")]});
-    fs::create_dir_all(&config_dir)?;
-    fs::write(config_dir.join("config.json"), config.to_string())?;
-
     let mut command = system.docker_command(&["build", "--quiet", "--tag", tag])?;
-    command.arg(&application.context).env("DOCKER_CONFIG", config_dir).env("DOCKER_BUILDKIT", "1");
+    command.arg(&application.context);
+    command.env("DOCKER_CONFIG", docker_config(settings)?).env("DOCKER_BUILDKIT", "1");
     Ok(command)
+}
+
+/// Returns a configuration directory for the Docker CLI, in which it finds Buildx and keeps its state.
+pub fn docker_config(settings: &Settings) -> Result<PathBuf> {
+    let dir = settings.work_dir.join("docker");
+    let config = serde_json::json!({"cliPluginsExtraDirs": [tools::path("cli-plugins")]});
+    fs::create_dir_all(&dir)?;
+    fs::write(dir.join("config.json"), config.to_string())?;
+    Ok(dir)
 }
 
 /// Starts a registry on the loopback interface of each node. All serve the same empty storage.

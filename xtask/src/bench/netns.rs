@@ -45,8 +45,11 @@ pub struct Server(Child);
 impl Server {
     /// Starts the command and discards its output.
     pub fn spawn(command: &mut Command) -> Result<Self> {
-        let child =
-            command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn();
+        Self::spawn_with_output(command, Stdio::null())
+    }
+
+    pub fn spawn_with_output(command: &mut Command, stdout: Stdio) -> Result<Self> {
+        let child = command.stdin(Stdio::null()).stdout(stdout).stderr(Stdio::null()).spawn();
         Ok(Self(child.with_context(|| format!("failed to start {}", process::display(command)))?))
     }
 
