@@ -71,7 +71,7 @@ fn without_loss([first, second]: &[Container; 2], work: impl FnOnce()) {
 
 #[test]
 #[ignore = "needs root"]
-fn is_automatic_without_encryption_and_opt_in_with_it() {
+fn is_the_default_with_and_without_encryption() {
     let cluster = Cluster::on_lan_with_flags(1, 1, "--fast-path=true");
     let [plain, secure] =
         [("plain", "--opt encrypted=false"), ("secure", "")].map(|(name, flags)| {
@@ -82,9 +82,13 @@ fn is_automatic_without_encryption_and_opt_in_with_it() {
         });
 
     wait_for_fast_path(&cluster, "plain", &plain[0], &plain[1]);
-    let status = fast_path(&cluster, "secure", &secure[0], &secure[1]);
-    assert_eq!(status, "no, inline encryption is off");
+    wait_for_fast_path(&cluster, "secure", &secure[0], &secure[1]);
 
+    cluster.shell("m1", "swarmctl cluster update --inline-encryption=false").ok();
+    eventually("the tunnel has taken over", || {
+        let status = fast_path(&cluster, "secure", &secure[0], &secure[1]);
+        if status == "no, inline encryption is off" { Ok(()) } else { Err(status) }
+    });
     cluster.shell("m1", "swarmctl cluster update --inline-encryption").ok();
     wait_for_fast_path(&cluster, "secure", &secure[0], &secure[1]);
 
@@ -103,7 +107,6 @@ fn is_automatic_without_encryption_and_opt_in_with_it() {
 #[ignore = "needs root"]
 fn policy_and_rolling_update_apply_on_the_shortcut() {
     let cluster = Cluster::on_lan_with_flags(1, 1, "--fast-path=true");
-    cluster.shell("m1", "swarmctl cluster update --inline-encryption").ok();
     cluster.shell("m1", "swarmctl network create net").ok();
     for name in ["client", "stranger"] {
         cluster.create_idle(name, "--network net --constraint node.hostname==m1");

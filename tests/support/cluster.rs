@@ -170,12 +170,7 @@ impl Cluster {
             let _ = Labs::with_root(root.path()).remove(&name, &|_| {});
             panic!("{}\n{}{}", outcome.command_line, outcome.stdout, outcome.stderr);
         }
-        let cluster = Self { name, root, lab: lab.expect("checked above") };
-
-        if !options.no_cluster && options.fast_path_mode().is_some() {
-            cluster.ctl("m1", &["cluster", "update", "--inline-encryption"]).ok();
-        }
-        cluster
+        Self { name, root, lab: lab.expect("checked above") }
     }
 
     /// Like [`Self::new`], with the busybox image loaded on m1.

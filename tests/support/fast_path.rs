@@ -10,7 +10,7 @@ const MODE_ENV: &str = "SWARM_TEST_FAST_PATH";
 /// Environment variable with a file that gets a line with the packets of each cluster.
 const COUNTS_ENV: &str = "SWARM_TEST_FAST_PATH_COUNTS";
 
-/// The nodes that have the fast path. Each mode turns on inline encryption.
+/// The nodes that have the fast path.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
     /// All nodes.

@@ -92,7 +92,6 @@ const REQUIREMENTS: &[Requirement] = &[
     require(Bench, "redis-server", Binary("redis-server"), "requests between services"),
     require(Bench, "redis-tools", Binary("redis-benchmark"), "requests between services"),
     require(Bench, "rsync", Binary("rsync"), "volume move baseline"),
-    require(Bench, "wireguard-go", Binary("wireguard-go"), "encryption baseline"),
     require(Bench, "wireguard-tools", Binary("wg"), "configures wireguard-go"),
 ];
 

@@ -49,28 +49,11 @@ const ROWS: &[Row] = &[
     listed("memory of the daemon with 0 tasks", "Memory of the idle daemon"),
     listed("memory of all processes with 100 tasks", "Memory of all processes with 100 tasks"),
     listed("idle CPU, 100 stacks", "Idle CPU usage with 100 stacks"),
-    charted(
-        "Redis, 1 client, default network, task address",
-        "Redis, 1 client, default encryption",
-    ),
-    charted("Redis, 1 client, inline network, task address", "Redis, 1 client, inline encryption"),
-    charted("Redis, 1 client, plain network, task address", "Redis, 1 client, unencrypted"),
-    listed(
-        "Redis, 50 clients, default network, task address",
-        "Redis, 50 clients, default encryption",
-    ),
-    listed(
-        "Redis, 8 kB values, inline network, task address",
-        "Redis, 8 kB values, inline encryption",
-    ),
-    listed(
-        "PostgreSQL, 1 client, default network, task address",
-        "PostgreSQL, 1 client, default encryption",
-    ),
-    listed(
-        "PostgreSQL, 1 client, inline network, task address",
-        "PostgreSQL, 1 client, inline encryption",
-    ),
+    charted("Redis, 1 client, default network, task address", "Redis, 1 client"),
+    listed("Redis, 1 client, plain network, task address", "Redis, 1 client, unencrypted"),
+    listed("Redis, 50 clients, default network, task address", "Redis, 50 clients"),
+    charted("Redis, 8 kB values, default network, task address", "Redis, 8 kB values"),
+    listed("PostgreSQL, 1 client, default network, task address", "PostgreSQL, 1 client"),
 ];
 
 /// Writes the page, its chart and the results beneath the repository root.

@@ -41,14 +41,33 @@ struct Workload {
     reconnects: bool,
     /// Number of requests of all clients.
     requests: usize,
-    /// Size of the value in each response, if it is not negligible.
-    kilobytes: Option<usize>,
+    /// The value in the responses, if its size is not negligible.
+    value: Option<LargeValue>,
+}
+
+#[derive(Clone, Copy)]
+struct LargeValue {
+    bytes: u32,
+    /// On average, one of this many responses has the value.
+    one_in: u32,
 }
 
 impl Workload {
+    const fn new(clients: usize, requests: usize) -> Self {
+        Self { clients, reconnects: false, requests, value: None }
+    }
+
+    const fn with_value(self, bytes: u32, one_in: u32) -> Self {
+        Self { value: Some(LargeValue { bytes, one_in }), ..self }
+    }
+
     fn name(self) -> String {
-        if let Some(size) = self.kilobytes {
-            return format!("{size} kB values");
+        if let Some(LargeValue { bytes, one_in }) = self.value {
+            let size = f64::from(bytes) / 1000.0;
+            return match one_in {
+                1 => format!("{size} kB values"),
+                _ => format!("{size} kB in one of {one_in} replies"),
+            };
         }
         match self.clients {
             _ if self.reconnects => "a connection per request".to_owned(),
@@ -140,8 +159,7 @@ fn run_workloads<D: Database>(
 ) -> Result<Vec<(Workload, Sample)>> {
     // `redis-benchmark` can hang if its first connection is refused.
     route.wait_for_server()?;
-    let warm_up = Workload { clients: 1, reconnects: false, requests: 200, kilobytes: None };
-    D::load(route, warm_up, settings)?;
+    D::load(route, Workload::new(1, 200), settings)?;
     // The first packets request the probe that turns on the fast path.
     std::thread::sleep(FAST_PATH_DELAY);
 
@@ -173,7 +191,6 @@ fn measure_stream(system: &str, testbed: &Testbed, settings: &Settings) -> Resul
     let kind = match network {
         Network::Default => "encrypted",
         Network::Plain => "plain",
-        Network::Inline => "inline encryption",
     };
     let label = format!("overlay TCP stream, {kind}");
     Ok(Metric::for_system(system, &label, "Gbit/s", vec![bits_per_second / 1e9]))

@@ -24,7 +24,7 @@ use crate::workspace;
 /// Docker Engine 28 is only in Debian testing, which will drop it. The databases take minutes to
 /// test, three tools serve the package repositories, Wine needs a cross-compiled client, Glewlwyd
 /// is a second identity provider, and the others serve comparisons.
-pub const QUALIFICATION_ONLY: [&str; 13] = [
+pub const QUALIFICATION_ONLY: [&str; 14] = [
     "apt-ftparchive",
     "createrepo_c",
     "databases",
@@ -38,6 +38,7 @@ pub const QUALIFICATION_ONLY: [&str; 13] = [
     "proxy-peers",
     "rsync",
     "wine",
+    "wireguard-go",
 ];
 
 const TOOLS: &[Tool] = &[
@@ -204,6 +205,12 @@ const TOOLS: &[Tool] = &[
     files("weed", &[Conda(&["seaweedfs=4.18=0"])], &[("bin/weed", "weed")]),
     // The Wine of Debian 12 lacks `bcryptprimitives.dll`, which Rust's standard library imports.
     tree("wine", &[Debian("trixie", WINE_PACKAGES), Script { path: "run", text: WINE_WRAPPER }]),
+    // The release of Debian 12 lacks the offloads that make it several times faster.
+    files(
+        "wireguard-go",
+        &[Debian("trixie", &["wireguard-go"])],
+        &[("usr/bin/wireguard-go", "wireguard-go")],
+    ),
 ];
 
 /// Wine, and the libraries that its console programs need.

@@ -60,6 +60,7 @@ pub fn finalize(tx: &mut Transaction, target: MinorVersion) -> Result<Finalizati
     if finalization.from != finalization.to {
         let mut cluster = stored_cluster(tx.view())?.clone();
         cluster.cluster_version = target.to_string();
+        cluster.spec.get_or_insert_default().inline_encryption.get_or_insert(true);
         tx.update(cluster)?;
         crate::sign_in::migrate(tx)?;
     }
@@ -130,6 +131,20 @@ mod tests {
         assert_eq!(store.view().cluster().unwrap().active_version(), NEW);
         assert_eq!(run(&store, NEW).await.unwrap(), Finalization { from: NEW, to: NEW });
         assert!(run(&store, OLD).await.is_err(), "the version must never be lowered");
+    }
+
+    #[tokio::test]
+    async fn turns_on_inline_encryption_unless_an_admin_has_turned_it_off() {
+        for (setting, expected) in [(None, true), (Some(false), false), (Some(true), true)] {
+            let store = cluster_with_worker("0.2.0", NodeState::NodeReady).await;
+            let mut cluster = store.view().cluster().unwrap().clone();
+            cluster.spec.get_or_insert_default().inline_encryption = setting;
+            store.transact(UnixTime::EPOCH, |tx| tx.update(cluster.clone())).await.unwrap();
+
+            run(&store, NEW).await.unwrap();
+            let spec = store.view().cluster().unwrap().spec.clone().unwrap();
+            assert_eq!(spec.inline_encryption(), expected, "{setting:?}");
+        }
     }
 
     #[tokio::test]

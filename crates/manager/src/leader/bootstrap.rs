@@ -109,6 +109,7 @@ fn new_cluster(seed: &ClusterSeed) -> Result<Cluster, ApiError> {
         node_cert_expiry: Some(to_proto(DEFAULT_CERT_VALIDITY)),
         snapshot_interval: defaults::SNAPSHOT_INTERVAL,
         default_userns: Userns::Auto.into(),
+        inline_encryption: Some(true),
         ..ClusterSpec::default()
     };
     let root_ca = RootCa {

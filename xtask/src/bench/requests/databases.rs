@@ -8,7 +8,7 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 
 use super::testbed::{PORT, Route};
-use super::{Database, Sample, Workload};
+use super::{Database, LargeValue, Sample, Workload};
 use crate::bench::case::Settings;
 use crate::bench::metric::percentile;
 use crate::bench::netns::{Netns, Server, retry};
@@ -26,11 +26,13 @@ pub struct Redis;
 impl Database for Redis {
     const NAME: &'static str = "Redis";
     const WORKLOADS: &'static [Workload] = &[
-        Workload { clients: 1, reconnects: false, requests: 8_000, kilobytes: None },
-        Workload { clients: 50, reconnects: false, requests: 25_000, kilobytes: None },
-        Workload { clients: 1, reconnects: false, requests: 4_000, kilobytes: Some(8) },
+        Workload::new(1, 8_000),
+        Workload::new(50, 25_000),
+        Workload::new(1, 8_000).with_value(2_000, 20),
+        Workload::new(1, 4_000).with_value(1_300, 1),
+        Workload::new(1, 4_000).with_value(8_000, 1),
         // All paths together stay below the number of ephemeral ports.
-        Workload { clients: 1, reconnects: true, requests: 2_500, kilobytes: None },
+        Workload { reconnects: true, ..Workload::new(1, 2_500) },
     ];
 
     fn start(netns: Netns, settings: &Settings) -> Result<Server> {
@@ -40,13 +42,21 @@ impl Database for Redis {
     }
 
     fn load(route: &Route, workload: Workload, _: &Settings) -> Result<Sample> {
-        let mut command = route.client_command("redis-benchmark");
-        command.args(["--csv", "-h", &route.address, "-p", &route.port.to_string()]);
-        match workload.kilobytes {
-            // `-r 1` selects another key than that of the other workloads, which has no value.
-            Some(size) => command.args(["-t", "set,get", "-r", "1", "-d", &format!("{size}000")]),
-            None => command.args(["-t", "get"]),
+        let benchmark = || {
+            let mut command = route.client_command("redis-benchmark");
+            command.args(["--csv", "-h", &route.address, "-p", &route.port.to_string()]);
+            command
         };
+
+        let mut command = benchmark();
+        command.args(["-t", "get"]);
+        if let Some(LargeValue { bytes, one_in }) = workload.value {
+            // `-r` selects among that many keys. Only the first has a value, and the workloads
+            // without `-r` use yet another key.
+            let size = bytes.to_string();
+            process::capture(benchmark().args(["-t", "set", "-r", "1", "-n", "1", "-d", &size]))?;
+            command.args(["-r", &one_in.to_string()]);
+        }
         command.args(["-c", &workload.clients.to_string(), "-n", &workload.requests.to_string()]);
         command.args(["-k", if workload.reconnects { "0" } else { "1" }]);
 
@@ -70,10 +80,7 @@ pub struct Postgres;
 
 impl Database for Postgres {
     const NAME: &'static str = "PostgreSQL";
-    const WORKLOADS: &'static [Workload] = &[
-        Workload { clients: 1, reconnects: false, requests: 4_000, kilobytes: None },
-        Workload { clients: 16, reconnects: false, requests: 9_600, kilobytes: None },
-    ];
+    const WORKLOADS: &'static [Workload] = &[Workload::new(1, 4_000), Workload::new(16, 9_600)];
 
     fn start(netns: Netns, settings: &Settings) -> Result<Server> {
         let dir = settings.work_dir.join("postgres");

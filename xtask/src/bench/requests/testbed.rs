@@ -13,6 +13,7 @@ use crate::bench::netns::{Netns, Server, retry};
 use crate::bench::service;
 use crate::bench::system::{Node, System};
 use crate::process;
+use crate::setup::tools;
 
 /// The port of every server.
 pub const PORT: u16 = 7000;
@@ -28,19 +29,15 @@ pub enum Network {
     /// Created without options. This project encrypts it, and Docker does not.
     Default,
     Plain,
-    /// Like the default one, after `cluster update --inline-encryption` in this project's cluster.
-    Inline,
 }
 
 impl Network {
-    /// Inline encryption is last, because it applies to the whole cluster.
-    pub const ALL: [Self; 3] = [Self::Default, Self::Plain, Self::Inline];
+    pub const ALL: [Self; 2] = [Self::Default, Self::Plain];
 
     pub fn name(self) -> &'static str {
         match self {
             Self::Default => "default",
             Self::Plain => "plain",
-            Self::Inline => "inline",
         }
     }
 
@@ -49,7 +46,7 @@ impl Network {
     fn paths(self) -> &'static [Path] {
         match self {
             Self::Default => &[Path::Task, Path::VirtualIp, Path::PublishedPort],
-            Self::Plain | Self::Inline => &[Path::Task, Path::VirtualIp],
+            Self::Plain => &[Path::Task, Path::VirtualIp],
         }
     }
 }
@@ -112,11 +109,6 @@ impl Testbed {
         let name = format!("bench-{}", network.name());
         let prefix = format!("10.211.{}.", network as u8);
         let is_published = system.can_balance() && network.paths().contains(&Path::PublishedPort);
-
-        if network == Network::Inline && system.name() == SUBJECT {
-            let update = ["cluster", "update", "--inline-encryption"];
-            process::capture(&mut system.cli_command(&update)?)?;
-        }
 
         let mut create = system.cli_command(&["network", "create", "--driver=overlay"])?;
         create.arg(format!("--subnet={prefix}0/24"));
@@ -182,6 +174,7 @@ pub struct Links {
 
 impl Links {
     pub fn create(settings: &Settings) -> Result<Self> {
+        tools::install(&["wireguard-go"])?;
         let holders = [spawn_holder()?, spawn_holder()?];
         let sides = [Netns(holders[0].pid()), Netns(holders[1].pid())];
         sides[0]
@@ -196,7 +189,8 @@ impl Links {
         for (side, other) in [(0, 1), (1, 0)] {
             // The name is also that of a socket, which all namespaces share.
             let link = format!("wg{}", sides[side].0);
-            tunnels.push(Server::spawn(sides[side].command("wireguard-go").args(["-f", &link]))?);
+            let mut tunnel = sides[side].command(tools::path("wireguard-go"));
+            tunnels.push(Server::spawn(tunnel.args(["-f", &link]))?);
             retry(|| sides[side].shell(&format!("wg show {link}")))?;
 
             sides[side].shell(&format!(

@@ -226,9 +226,8 @@ fn format_info(info: &InfoResponse, cluster: Option<&Cluster>, engine: Option<&I
             if let Some(export) = cluster.spec.as_ref().and_then(|spec| spec.log_export.as_ref()) {
                 lines.push(format!(" Log Export: {}", export.endpoint));
             }
-            if cluster.spec.as_ref().is_some_and(|spec| spec.inline_encryption) {
-                lines.push(" Inline Encryption: true".into());
-            }
+            let is_inline = cluster.spec.as_ref().is_some_and(ClusterSpec::inline_encryption);
+            lines.push(format!(" Inline Encryption: {is_inline}"));
             for address in cluster.floating_addresses() {
                 lines.push(format!(" Floating Address: {address}"));
             }

@@ -79,8 +79,8 @@ pub struct SpecFlags {
         value_name = "true|false"
     )]
     auto_rebalance: Option<bool>,
-    /// Encrypt small packets in the kernel, which makes requests on encrypted networks faster. Uses
-    /// this project's own cipher code and extension of WireGuard (default: false)
+    /// Encrypt small packets in the kernel, which makes requests on encrypted networks faster. If
+    /// false, all packets take the WireGuard tunnel (default: true)
     #[arg(
         long,
         num_args = 0..=1,
@@ -245,9 +245,7 @@ impl SpecFlags {
         if let Some(rebalance) = self.auto_rebalance {
             spec.auto_rebalance = rebalance;
         }
-        if let Some(is_enabled) = self.inline_encryption {
-            spec.inline_encryption = is_enabled;
-        }
+        spec.inline_encryption = self.inline_encryption.or(spec.inline_encryption);
         if let Some(userns) = self.default_userns {
             spec.set_default_userns(userns);
         }

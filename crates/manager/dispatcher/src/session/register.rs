@@ -492,7 +492,7 @@ pub(crate) fn session_message(
         default_log_driver: spec.and_then(|spec| spec.default_log_driver.clone()),
         log_export: spec.and_then(|spec| spec.log_export.clone()),
         remote_access: remote_access.filter(|_| node.role() == NodeRole::Manager),
-        inline_encryption: spec.is_some_and(|spec| spec.inline_encryption),
+        inline_encryption: spec.is_some_and(swarm_api::ClusterSpec::inline_encryption),
         trust_policy: cluster.and_then(swarm_api::Cluster::node_trust_policy),
         cluster_version: cluster.map(|c| c.cluster_version.clone()).unwrap_or_default(),
     })
