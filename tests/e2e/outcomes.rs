@@ -91,7 +91,9 @@ fn release_must_listen_and_rollback_skips_failures(f: &Fixture) {
     assert_eq!(f.ctl("stack ls --format '{{.Result}}'").ok(), "rolled back");
     assert!(f.ctl("doctor").stdout.contains("stack shop: revision 2 rolled back"));
     assert!(f.ctl("service logs shop_web").ok().contains("only localhost"));
-    assert_eq!(f.ctl("service logs --until 1h shop_web").ok(), "");
+    for command in ["service logs", "logs"] {
+        assert_eq!(f.ctl(&format!("{command} --until 1h shop_web")).ok(), "");
+    }
 
     // The start takes longer than a task waits for a port that may be unused.
     f.release("sleep 7; httpd -f -p 80", "2m").ok();

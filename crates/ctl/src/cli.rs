@@ -337,9 +337,29 @@ mod reference;
 mod tests {
     use super::*;
 
+    /// clap checks this only with debug assertions, which no profile has.
     #[test]
-    fn command_definitions_are_valid() {
-        Cli::command().debug_assert();
+    fn no_command_has_two_arguments_with_one_name() {
+        let mut root = Cli::command();
+        root.build();
+
+        let mut pending = vec![&root];
+        while let Some(command) = pending.pop() {
+            let mut names = std::collections::BTreeSet::new();
+            for argument in command.get_arguments() {
+                let long = argument.get_long().map(|long| format!("--{long}"));
+                let short = argument.get_short().map(|short| format!("-{short}"));
+                for name in [Some(argument.get_id().to_string()), long, short].into_iter().flatten()
+                {
+                    assert!(
+                        names.insert(name.clone()),
+                        "{:?} repeats {name}",
+                        command.get_bin_name()
+                    );
+                }
+            }
+            pending.extend(command.get_subcommands());
+        }
     }
 
     #[test]

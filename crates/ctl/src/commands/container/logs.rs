@@ -23,10 +23,6 @@ use crate::input::time::to_docker_timestamp;
     arg.value_name("CONTAINER|TASK|SERVICE").help("Container, task (e.g., web.1) or service")
 }))]
 pub struct ContainerLogsFlags {
-    /// Show logs until a timestamp (e.g., 2026-01-02T15:04:05Z) or relative time (e.g., 10m);
-    /// standalone containers only
-    #[arg(long, value_name = "TIME")]
-    until: Option<String>,
     #[command(flatten)]
     node: NodeFlag,
     #[command(flatten)]
@@ -46,9 +42,6 @@ impl ContainerLogsFlags {
             Err(_) => None,
         };
 
-        if self.until.is_some() {
-            bail!("--until is not supported for services and tasks");
-        }
         if let Some(task_id) = task_id {
             self.common.reference = task_id;
         }
@@ -57,9 +50,13 @@ impl ContainerLogsFlags {
 
     async fn print_from_engine(&self, container: &ResolvedContainer) -> Result<()> {
         let common = &self.common;
+        if common.read.search.is_some() {
+            bail!("--search needs a service or a task, and a manager: filter the output with grep");
+        }
+
         let now = SystemTime::now();
         let since = to_docker_timestamp(common.read.since.as_deref(), now)?;
-        let until = to_docker_timestamp(self.until.as_deref(), now)?;
+        let until = to_docker_timestamp(common.read.until.as_deref(), now)?;
         let query = [
             ("stdout", "1"),
             ("stderr", "1"),

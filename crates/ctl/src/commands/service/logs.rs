@@ -41,11 +41,11 @@ pub struct ReadFlags {
     #[arg(long, value_name = "TIME")]
     pub since: Option<String>,
     /// Show logs before a timestamp or relative time
-    #[arg(long, value_name = "TIME", conflicts_with = "follow")]
-    until: Option<String>,
+    #[arg(long, value_name = "TIME")]
+    pub until: Option<String>,
     /// Only show lines that contain this text, in any case
     #[arg(long, value_name = "TEXT")]
-    search: Option<String>,
+    pub search: Option<String>,
     /// Only show the last N lines of each log, or "all"
     #[arg(short = 'n', long, default_value = "all", value_name = "N")]
     pub tail: String,
@@ -72,6 +72,10 @@ pub struct ReadFlags {
 impl ReadFlags {
     /// Converts the options to the `LogOptions` of a request.
     pub fn to_log_options(&self) -> Result<LogOptions> {
+        if self.follow && self.until.is_some() {
+            bail!("--follow works with --until only for standalone containers: omit one of them");
+        }
+
         let tail = match self.tail.as_str() {
             "all" => -1,
             number => match number.parse::<i64>() {
