@@ -48,5 +48,6 @@ write_boot_files() {
     # Not compressed: decompression is slow under emulation.
     "$busybox" cpio -o -H newc <"$work/list" >"$out/initramfs.partial"
     mv "$out/initramfs.partial" "$out/initramfs"
-    cp "$kernel/boot/vmlinuz-$release" "$out/vmlinuz"
+    # Newer packages have the image next to the modules.
+    cp "$(find "$kernel" -type f -name 'vmlinuz*' | head -n 1)" "$out/vmlinuz"
 }

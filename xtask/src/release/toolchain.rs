@@ -63,7 +63,6 @@ pub fn build_binaries(architecture: Architecture, profile: Profile) -> Result<Pa
     }
 
     let target = select_foreign_target(&mut command, architecture)?;
-    command.env("LIBSECCOMP_LIB_PATH", fetch_libseccomp(architecture)?);
     process::run(&mut command)?;
     profile.bin_dir(Some(&target))
 }
@@ -73,6 +72,7 @@ pub fn select_foreign_target(cargo: &mut Command, architecture: Architecture) ->
     let target = format!("{architecture}-unknown-linux-gnu");
     let linker = format!("CARGO_TARGET_{}_LINKER", target.to_uppercase().replace('-', "_"));
     cargo.env(linker, install_gcc(architecture)?);
+    cargo.env("LIBSECCOMP_LIB_PATH", fetch_libseccomp(architecture)?);
     rust_std::select_target(cargo, &target)?;
     Ok(target)
 }

@@ -22,7 +22,7 @@ pub const SUITE: &str = "kernels";
 const KERNELS: [(&str, Architecture); 3] =
     [("trixie", X86_64), ("forky", X86_64), ("trixie", Aarch64)];
 /// The guest's programs, and the libraries of the tests.
-const SYSTEM_PACKAGES: [&str; 3] = ["busybox-static", "libc6", "libgcc-s1"];
+const SYSTEM_PACKAGES: [&str; 4] = ["busybox-static", "libc6", "libgcc-s1", "libseccomp2"];
 
 /// Boots each kernel, and fails after the first on which a test fails.
 pub fn run() -> Result<()> {
