@@ -59,7 +59,7 @@ fn label(scenario: &Scenario, step: &Step, interface: Interface, size: usize) ->
 
 /// Runs each scenario at both sizes, with each client that the system has.
 pub fn measure(system: &mut dyn System, settings: &Settings, report: &mut Report) -> Result<()> {
-    setup::tools::install(&["curl", "git"])?;
+    setup::tools::install(&["curl"])?;
     system.up(2)?;
 
     let is_subject = system.name() == SUBJECT;

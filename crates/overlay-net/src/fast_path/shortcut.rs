@@ -35,7 +35,7 @@ pub(super) struct Shortcut {
     links: ShortcutLinks,
 }
 
-/// What the programs in a network's namespace are made of.
+/// The inputs of the programs in a network's namespace.
 struct NetworkSide {
     symbols: Vec<(&'static str, Symbol)>,
     trunk: u32,

@@ -7,7 +7,7 @@ use super::{GROWTH, Interface};
 
 /// Operations whose cost may depend on the same quantity.
 pub struct Scenario {
-    /// What the size counts.
+    /// The things that the size counts.
     pub unit: &'static str,
     usual_size: usize,
     pub steps: &'static [Step],
@@ -145,7 +145,7 @@ const TASKS: &[Step] = &[
     read("exec", "$CLI exec $(head -n 1 ids) true"),
     read("service ps", "$CLI service ps many"),
     read("service logs of all", "$CLI service logs many"),
-    read("what-if", "$CLI what-if drain $NODE || test $? = 1").own(),
+    read("what-if", "$CLI what-if node-down $OTHER_NODE").own(),
     page("/panel/containers"),
     page("/panel/service/many"),
     page("/panel/usage"),

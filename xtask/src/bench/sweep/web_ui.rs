@@ -16,6 +16,8 @@ pub struct WebUi {
     /// The scheme, the host and the port.
     origin: String,
     cookies: PathBuf,
+    /// The second secret of the session, which a browser's script sends in a header.
+    page_key: String,
 }
 
 impl WebUi {
@@ -31,23 +33,25 @@ impl WebUi {
         })?;
         let origin = link.splitn(4, '/').take(3).collect::<Vec<_>>().join("/");
 
-        let web_ui =
-            Self { _server: server, origin, cookies: settings.work_dir.join("ui.cookies") };
-        process::capture(web_ui.curl().arg("--cookie-jar").arg(&web_ui.cookies).arg(link))?;
-        Ok(web_ui)
+        let cookies = settings.work_dir.join("ui.cookies");
+        let page = process::capture(curl().arg("--cookie-jar").arg(&cookies).arg(link))?;
+        let key = page.split_once("data-page-key=\"").and_then(|(_, rest)| rest.split_once('"'));
+        let (page_key, _) = key.context("the web UI has sent no page key")?;
+        Ok(Self { _server: server, origin, cookies, page_key: page_key.to_owned() })
     }
 
     /// Returns a command that fails unless the page at `path` is served.
     pub fn request(&self, path: &str) -> Command {
-        let mut command = self.curl();
+        let mut command = curl();
+        command.arg("--cookie").arg(&self.cookies);
+        command.arg("--header").arg(format!("x-swarm-page: {}", self.page_key));
         command.arg(format!("{}{path}", self.origin));
         command
     }
+}
 
-    fn curl(&self) -> Command {
-        let mut command = Command::new("curl");
-        command.args(["--silent", "--show-error", "--fail", "--noproxy", "*", "--cookie"]);
-        command.arg(&self.cookies);
-        command
-    }
+fn curl() -> Command {
+    let mut command = Command::new("curl");
+    command.args(["--silent", "--show-error", "--fail", "--noproxy", "*"]);
+    command
 }
