@@ -222,7 +222,7 @@ const SERVICES: &[Step] = &[
     read("stack history", "$CLI stack history big").own(),
     read("stack diff", "$CLI stack diff big").own(),
     page("/panel/stack/big"),
-    page("/panel/versions/big"),
+    page("/panel/stack/big/history"),
     change("stack rollback", "$CLI stack rollback --detach --to 1 big").own(),
     change("stack rm", "$CLI stack rm big"),
 ];
@@ -273,7 +273,7 @@ const DATA: &[Step] = &[
         volumes: {data: {}}
 END
         $CLI stack deploy --resolve-image never -c stack.yml data$N
-        $CLI exec data${N}_db sh -c "seq $((N * 100)) | split -l 100 -a 4 - /data/"
+        $CLI exec data${N}_db sh -c "for i in \$(seq $N); do echo \$i >/data/\$i; done"
         mkdir backups
         $CLI backup-target create --local sweep "$PWD/backups""#,
     ),
