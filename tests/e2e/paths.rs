@@ -147,8 +147,14 @@ fn tasks_outlive_dead_paths_and_address_changes() {
 
     let hung = cluster.find_pid("w2", WIREGUARD_PROCESS).unwrap();
     kill(Pid::from_raw(hung), Signal::SIGSTOP).unwrap();
+    // Small packets keep taking the fast path for a lease, so they prove nothing before this.
+    eventually("the hung process is replaced", || {
+        match cluster.find_pid("w2", WIREGUARD_PROCESS) {
+            Ok(pid) if pid != hung => Ok(()),
+            other => Err(format!("{other:?}")),
+        }
+    });
     wait_reachable(&first, &second);
-    assert_ne!(cluster.find_pid("w2", WIREGUARD_PROCESS), Ok(hung));
 
     // w2 misses the announcement of the only manager, and has to get the address from w1.
     cluster.lab_command("fault", &["block-new", "w2", "2377"]).ok();
