@@ -11,7 +11,7 @@ use swarm_engine::volume::ScratchDir;
 use swarm_engine::{ContainerState, ExecSpec, MountKind};
 use swarm_spec::volume::command_scope;
 use swarm_volume::job::{
-    Command, ErrorKind, Event, Expected, Job, JobError, Protected, Repository, Rounds,
+    Command, ErrorKind, Event, Expected, Job, JobError, Moment, Protected, Repository, Rounds,
 };
 use swarm_volume::worker::Worker;
 use tokio::time::timeout;
@@ -283,8 +283,8 @@ async fn dump(operation: &Operation, container: &ContainerState) -> Result<(), J
         .map_err(|reason| failure(format!("the 'before' command failed in task {task}: {reason}")))
 }
 
-/// Clones the volume while its containers are paused. Returns `None` if the filesystem has no
-/// reflinks.
+/// Clones the volume, and pauses its containers if they are writing to it. Returns `None` if the
+/// filesystem has no reflinks.
 pub async fn clone_paused(
     operation: &Operation,
     source: &Path,
@@ -295,12 +295,15 @@ pub async fn clone_paused(
     }
 
     let clone = engine.volumes().scratch_dir().await.map_err(failure)?;
-    let job = Job::Reflink { source: source.to_owned(), destination: clone.path() };
+    let job =
+        Job::Reflink { source: source.to_owned(), destination: clone.path(), moment: Moment::Any };
 
     // Starting and confining the process would otherwise be part of the pause. So would writing the
     // cached data to disk, which precedes the cloning of a file.
     let mut worker = Worker::start(&operation.context.program, &job).await?;
-    worker.wait_for_event(Event::Converged).await?;
+    if !worker.needs_pause().await? {
+        return Ok(Some(clone));
+    }
     engine.volumes().sync().await.map_err(failure)?;
 
     let pause =

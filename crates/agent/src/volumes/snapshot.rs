@@ -9,7 +9,7 @@ use swarm_api::VolumeStage;
 use swarm_api::object::Stored;
 use swarm_api::snapshots::CAPTURE_TIMEOUT;
 use swarm_engine::VolumePause;
-use swarm_volume::job::{Command, Event, Job, JobError};
+use swarm_volume::job::{Command, Event, Job, JobError, Moment};
 use swarm_volume::worker::Worker;
 use tokio::io::copy_bidirectional_with_sizes;
 use tokio::time::sleep;
@@ -59,7 +59,7 @@ async fn clone_files(
     destination: PathBuf,
 ) -> Result<Arc<VolumePause>, JobError> {
     let store = operation.context.engine.volumes();
-    let job = Job::Reflink { source, destination };
+    let job = Job::Reflink { source, destination, moment: Moment::Finalize };
     let mut worker = Worker::start(&operation.context.program, &job).await?;
     worker.wait_for_event(Event::Converged).await?;
 
@@ -84,8 +84,8 @@ async fn copy_files(
     let min_free_bytes = min_free_bytes(&destination).await?;
     let receive = Job::Receive { destination, min_free_bytes };
     let (receiver, mut to_receiver) = Worker::start_transfer(program, &receive).await?;
-    let (mut sender, mut to_sender) =
-        Worker::start_transfer(program, &Job::Capture { source }).await?;
+    let capture = Job::Capture { source, moment: Moment::Finalize };
+    let (mut sender, mut to_sender) = Worker::start_transfer(program, &capture).await?;
 
     // The results of the processes explain a broken connection.
     let relay = async {

@@ -1,5 +1,5 @@
 //! Standby refreshes and failover. A refresh is the transfer of a move, except that the source
-//! freezes the volume's containers instead of stopping them. See `docs/design/standby.md`.
+//! at most freezes the volume's containers. See `docs/design/standby.md`.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use swarm_disk::Level;
 use swarm_engine::WaitCondition;
 use swarm_engine::volume::{CopyId, ScratchDir, StandbyRecord};
 use swarm_rpc::VolumeChunk;
-use swarm_volume::job::{Command, Event, Job, JobError};
+use swarm_volume::job::{Command, Event, Job, JobError, Moment};
 use swarm_volume::worker::Worker;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout};
@@ -75,7 +75,7 @@ pub async fn send(
     // A clone no longer changes, so it is sent like the volume of a move whose tasks have stopped.
     let job = match &clone {
         Some(clone) => Job::Send { source: clone.path(), bandwidth_limit: 0 },
-        None => Job::Capture { source },
+        None => Job::Capture { source, moment: Moment::Any },
     };
 
     let started = Worker::start_transfer(&operation.context.program, &job).await;
@@ -125,7 +125,9 @@ async fn supervise(
         // The live rounds leave little to send during the pause. Without the confirmation, the
         // receiver does not finish, so files that were read after an early thaw never become the
         // copy.
-        worker.wait_for_event(Event::Converged).await?;
+        if !worker.needs_pause().await? {
+            return Ok(());
+        }
         send_frozen(&operation, &mut worker).await?;
         worker.send(Command::Confirm).await;
     }

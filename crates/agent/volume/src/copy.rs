@@ -10,6 +10,7 @@
 //!   directly.
 //! - `sender` and `receiver` connect them through a stream, and transfer the blocks that differ.
 //! - `stamp` decides when a file does not have to be read again.
+//! - `quiet` spares the writers of an idle tree their pause.
 //! - `checksum` detects damage to a copy that is not in use.
 
 mod block;
@@ -18,6 +19,7 @@ mod destination;
 mod error;
 mod metadata;
 pub mod protocol;
+mod quiet;
 mod receiver;
 mod reflink;
 mod root;
@@ -35,7 +37,7 @@ use self::root::Root;
 use self::sender::Writers;
 use self::walk::{Liveness, Step, Walk};
 use crate::control::Control;
-use crate::job::JobError;
+use crate::job::{JobError, Moment};
 
 /// Runs [`Job::Send`](crate::job::Job::Send) on standard input and output.
 pub(crate) fn send(source: &Path, bandwidth_limit: u64, control: &Control) -> Result<(), JobError> {
@@ -43,9 +45,9 @@ pub(crate) fn send(source: &Path, bandwidth_limit: u64, control: &Control) -> Re
 }
 
 /// Runs [`Job::Capture`](crate::job::Job::Capture) on standard input and output.
-pub(crate) fn capture(source: &Path, control: &Control) -> Result<(), JobError> {
+pub(crate) fn capture(source: &Path, moment: Moment, control: &Control) -> Result<(), JobError> {
     let unlimited = 0;
-    Ok(sender::run(&Root::new(source)?, Writers::Frozen, unlimited, control)?)
+    Ok(sender::run(&Root::new(source)?, Writers::Frozen(moment), unlimited, control)?)
 }
 
 /// Passes each regular file below `dir` to `visit`, with its relative path. The tree may be in use.
@@ -82,7 +84,8 @@ pub(crate) fn receive(
 pub(crate) fn reflink(
     source: &Path,
     destination: &Path,
+    moment: Moment,
     control: &Control,
 ) -> Result<(), JobError> {
-    Ok(reflink::run(&Root::new(source)?, &Root::new(destination)?, control)?)
+    Ok(reflink::run(&Root::new(source)?, &Root::new(destination)?, moment, control)?)
 }

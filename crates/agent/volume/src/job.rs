@@ -23,7 +23,7 @@ pub enum Job {
     /// Like [`Job::Send`], for a source whose writers are only frozen. Reports [`Event::Converged`]
     /// when it is ready for the freeze, and [`Event::Captured`] when that can end. The receiver
     /// finishes only after [`Command::Confirm`].
-    Capture { source: PathBuf },
+    Capture { source: PathBuf, moment: Moment },
     /// Reads all of `source`, and returns one [`Snapshot`] whose ID is a checksum of the tree.
     Checksum { source: PathBuf },
     /// Makes `destination` an exact copy of the sender's directory, reusing the files of an
@@ -36,7 +36,7 @@ pub enum Job {
     /// Clones `source` into the empty directory `destination` with reflinks. Fails with
     /// [`ErrorKind::Unsupported`] if the filesystem has none. Emits [`Event::Converged`] when it is
     /// ready, and starts at [`Command::Finalize`].
-    Reflink { source: PathBuf, destination: PathBuf },
+    Reflink { source: PathBuf, destination: PathBuf, moment: Moment },
     /// Creates the repository if it does not exist and is not [`Expected`] to, and removes stale
     /// locks, including all of [`Repository::owner`]. No other job of that cluster may be writing
     /// to the repository.
@@ -93,6 +93,16 @@ impl Job {
             | Self::Restore { repository, .. } => Some(repository),
         }
     }
+}
+
+/// The moment whose data a copy must have.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Moment {
+    /// That of [`Command::Finalize`], which the copies of several volumes can share.
+    Finalize,
+    /// Any moment during the job. If nothing writes to the source, the job finishes without
+    /// [`Event::Converged`], and its writers need no pause.
+    Any,
 }
 
 /// Number of times that a backup reads its source.

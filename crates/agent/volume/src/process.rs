@@ -154,7 +154,7 @@ fn relocate(job: &mut Job) -> Vec<Directory> {
     let mut directories = Vec::new();
 
     if let Job::Send { source, .. }
-    | Job::Capture { source }
+    | Job::Capture { source, .. }
     | Job::Checksum { source }
     | Job::Reflink { source, .. }
     | Job::Backup { source, .. } = job
@@ -190,15 +190,17 @@ fn run(job: Job, control: &Control) -> Result<Vec<Snapshot>, JobError> {
         Job::Send { source, bandwidth_limit } => {
             copy::send(&source, bandwidth_limit, control).map(|()| Vec::new())
         }
-        Job::Capture { source } => copy::capture(&source, control).map(|()| Vec::new()),
+        Job::Capture { source, moment } => {
+            copy::capture(&source, moment, control).map(|()| Vec::new())
+        }
         Job::Checksum { source } => {
             Ok(vec![Snapshot { id: copy::checksum(&source)?, ..Snapshot::default() }])
         }
         Job::Receive { destination, min_free_bytes } => {
             copy::receive(&destination, min_free_bytes, control).map(|()| Vec::new())
         }
-        Job::Reflink { source, destination } => {
-            copy::reflink(&source, &destination, control).map(|()| Vec::new())
+        Job::Reflink { source, destination, moment } => {
+            copy::reflink(&source, &destination, moment, control).map(|()| Vec::new())
         }
 
         Job::Prepare { repository } => backup::prepare(&repository).map(|()| Vec::new()),

@@ -129,6 +129,19 @@ impl Worker {
         }
     }
 
+    /// Waits until a job with [`Moment::Any`](crate::job::Moment::Any) is ready for the pause of the
+    /// source's writers. Returns `false` if the job has finished without one.
+    pub async fn needs_pause(&mut self) -> Result<bool, JobError> {
+        loop {
+            match self.next_event().await {
+                Event::Converged => return Ok(true),
+                Event::Finished(_) => return Ok(false),
+                Event::Failed(error) => return Err(error),
+                Event::Progress { .. } | Event::Captured | Event::Warning(_) => {}
+            }
+        }
+    }
+
     /// Waits for the result, and passes the completed and total number of bytes to `on_progress`.
     pub async fn wait(self, on_progress: impl FnMut(u64, u64)) -> Result<Vec<Snapshot>, JobError> {
         self.wait_with_warnings(on_progress, &mut Vec::new()).await

@@ -5,7 +5,7 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 
 use rustix::fs::{CWD, FileType, Mode, SeekFrom, seek};
-use swarm_volume::job::{ErrorKind, Job, JobError};
+use swarm_volume::job::{ErrorKind, Job, JobError, Moment};
 use swarm_volume::worker::Worker;
 
 use crate::filesystem::{Filesystem, shell};
@@ -56,7 +56,8 @@ fn data_extents(path: &Path) -> Vec<(u64, u64)> {
 }
 
 async fn reflink(trees: &Trees) -> Result<(), JobError> {
-    let job = Job::Reflink { source: trees.source.clone(), destination: trees.destination.clone() };
+    let (source, destination) = (trees.source.clone(), trees.destination.clone());
+    let job = Job::Reflink { source, destination, moment: Moment::Finalize };
     let mut worker = Worker::start(Path::new(PROGRAM), &job).await?;
     worker.send(swarm_volume::job::Command::Finalize).await;
     worker.wait(|_, _| ()).await.map(drop)

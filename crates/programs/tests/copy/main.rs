@@ -5,6 +5,7 @@ mod fidelity;
 mod filesystem;
 mod hostile;
 mod mutation;
+mod quiet;
 mod rounds;
 mod space;
 mod transfer;

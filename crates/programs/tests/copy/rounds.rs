@@ -25,7 +25,7 @@ mapping[0:5] = b'later'
 ";
 
 /// Waits until the file's change time is old enough for a reliable stamp.
-async fn wait_until_old(path: &Path) {
+pub async fn wait_until_old(path: &Path) {
     let changed_at = path.metadata().unwrap().ctime().cast_unsigned();
     wait_until(|| SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs() > changed_at + 2).await;
 }

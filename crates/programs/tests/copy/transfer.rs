@@ -28,8 +28,12 @@ impl Transfer {
     }
 
     pub async fn with_limits(from: &Path, to: &Path, bandwidth: u64, min_free_bytes: u64) -> Self {
-        let (sender, left) =
-            start(&Job::Send { source: from.into(), bandwidth_limit: bandwidth }).await;
+        let job = Job::Send { source: from.into(), bandwidth_limit: bandwidth };
+        Self::with_sender(&job, to, min_free_bytes).await
+    }
+
+    pub async fn with_sender(job: &Job, to: &Path, min_free_bytes: u64) -> Self {
+        let (sender, left) = start(job).await;
         let (receiver, right) =
             start(&Job::Receive { destination: to.into(), min_free_bytes }).await;
         let ((left_in, left_out), (right_in, right_out)) = (left.into_split(), right.into_split());

@@ -9,19 +9,27 @@ use rustix::io::Errno;
 use super::destination::Destination;
 use super::error::{Context, Error, Result};
 use super::metadata::{self, Inode};
+use super::quiet;
 use super::root::Root;
 use super::source::{Item, Source, SourceFile};
 use super::walk::Liveness;
 use crate::control::Control;
-use crate::job::Event;
+use crate::job::{Event, Moment};
 
-/// Clones a tree once the daemon reports that it is not changing. The result is not synced, because
-/// that would keep the containers frozen.
-pub fn run(from: &Root, to: &Root, control: &Control) -> Result<()> {
+/// Clones a tree while it is quiet, or once the daemon has paused its writers. The result is not
+/// synced, because that would keep the containers frozen.
+pub fn run(from: &Root, to: &Root, moment: Moment, control: &Control) -> Result<()> {
     probe(to)?;
+    if moment == Moment::Any && quiet::attempt(from, || clone_tree(from, to))? {
+        return Ok(());
+    }
+
     control.emit(&Event::Converged);
     control.wait_for_finalize();
+    clone_tree(from, to)
+}
 
+fn clone_tree(from: &Root, to: &Root) -> Result<()> {
     let mut source = Source::new(from, Liveness::Idle)?;
     let mut destination = Destination::new(to, Liveness::Idle)?;
     while let Some(item) = source.next_item()? {

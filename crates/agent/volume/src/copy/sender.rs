@@ -13,13 +13,14 @@ use super::error::{Error, Result};
 use super::protocol::{
     Announcement, CHUNK_SIZE, Close, FILE_WINDOW, Kind, Request, Round, VERSION,
 };
+use super::quiet;
 use super::root::Root;
 use super::source::{Item, Source, SourceFile};
 use super::stamp::{self, Reliability, Writeback};
 use super::walk::Liveness;
 use super::walk::{self, PAGE_SIZE};
 use crate::control::Control;
-use crate::job::Event;
+use crate::job::{Event, Moment};
 
 /// A round with at most this backlog, in bytes, has converged.
 const SMALL_BACKLOG: u64 = 64 << 20;
@@ -40,7 +41,7 @@ const FLUSH_INTERVAL: usize = FILE_WINDOW / 8;
 pub enum Writers {
     Stopped,
     /// They can be thawed at any time, so the daemon must confirm the round afterwards.
-    Frozen,
+    Frozen(Moment),
 }
 
 /// Sends the tree, and reports a failure to the receiver too.
@@ -77,20 +78,21 @@ impl Sender<'_> {
         self.connection.send(Request::Announce(announcement))?;
 
         match self.send_live_rounds() {
-            Ok(()) | Err(Error::Canceled) => {}
+            Ok(()) => return self.connection.end(self.round, true),
+            Err(Error::Canceled) => {}
             Err(error) => return Err(error),
         }
 
         self.connection.set_live(false);
         self.send_tree(true)?;
-        if self.writers == Writers::Frozen {
+        if matches!(self.writers, Writers::Frozen(_)) {
             self.control.emit(&Event::Captured);
             self.connection.idle(Duration::MAX, || self.control.is_confirmed())?;
         }
         self.connection.end(self.round, true)
     }
 
-    /// Repeats rounds until [`Error::Canceled`].
+    /// Repeats rounds until [`Error::Canceled`], or until a quiet source has allowed a final one.
     fn send_live_rounds(&mut self) -> Result<()> {
         self.connection.set_live(true);
         self.connection.idle(FIRST_SYNC_TIMEOUT, || !self.writeback.is_starting())?;
@@ -101,17 +103,29 @@ impl Sender<'_> {
         loop {
             let start = Instant::now();
             self.send_tree(false)?;
+            let was_converged = converged;
             converged |= has_converged(self.round.number, self.backlog, previous_backlog);
             previous_backlog = self.backlog;
 
             self.connection.end(self.round, converged)?;
-            if converged && self.writers == Writers::Frozen {
+            if converged && !was_converged && self.send_quiet_round()? {
+                return Ok(());
+            }
+            if converged && matches!(self.writers, Writers::Frozen(_)) {
                 self.control.emit(&Event::Converged);
             }
             if converged {
                 self.connection.idle(MIN_PAUSE.max(start.elapsed() * PAUSE_FACTOR), || false)?;
             }
         }
+    }
+
+    /// Tries the final round without a pause, and returns whether it is exact. Otherwise the next
+    /// round cancels it.
+    fn send_quiet_round(&mut self) -> Result<bool> {
+        let root = self.root;
+        let may_finish = self.writers == Writers::Frozen(Moment::Any);
+        Ok(may_finish && quiet::attempt(root, || self.send_tree(true))?)
     }
 
     fn send_tree(&mut self, is_final: bool) -> Result<()> {
