@@ -1,7 +1,7 @@
 //! Placement constraint cases.
 
 use serde_json::{Value, json};
-use swarm_api::constraint::{Constraint, Operator};
+use swarm_api::service::constraint::{Constraint, Operator};
 use swarm_api::{Node, NodeRole};
 
 use crate::case::{Case, CaseResult};

@@ -3,11 +3,13 @@
 use futures::executor::block_on;
 use serde_json::{Value, json};
 use swarm_access::managers::Managers;
+use swarm_api::container::mount;
+use swarm_api::network::port;
 use swarm_api::time::UnixTime;
 use swarm_api::{
     Annotations, Cluster, ClusterSpec, ContainerSpec, EndpointMode, EndpointSpec, FileTarget,
     Mount, Network, NetworkSpec, PortConfig, PublishMode, Resources, RestartPolicy, Secret,
-    SecretReference, SecretSpec, ServiceSpec, UpdateConfig, mount, port,
+    SecretReference, SecretSpec, ServiceSpec, UpdateConfig,
 };
 use swarm_control::Control;
 use swarm_controller::clock::Clock;

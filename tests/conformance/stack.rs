@@ -193,8 +193,8 @@ fn service_to_json(spec: &ServiceSpec) -> Value {
 
 /// Formats a port, for example `ingress 8080:80/tcp`.
 fn format_port(port: &PortConfig) -> String {
-    let protocol = swarm_api::port::protocol_name(port.protocol());
-    let mode = swarm_api::port::mode_name(port);
+    let protocol = swarm_api::network::port::protocol_name(port.protocol());
+    let mode = swarm_api::network::port::mode_name(port);
     format!("{mode} {}:{}/{protocol}", port.published, port.target)
 }
 

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde_json::{Map, Value, json};
-use swarm_api::port::{self, protocol_name};
-use swarm_api::{Mount, PortConfig, PublishMode, duration, name, size};
+use swarm_api::network::port::{self, protocol_name};
+use swarm_api::text::{duration, size};
+use swarm_api::{Mount, PortConfig, PublishMode, name};
 use swarm_ca::JoinToken;
 use swarm_reference::ImageRef;
 use swarm_spec::mount;

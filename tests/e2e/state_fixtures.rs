@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use support::{Cluster, Outcome, StampedBinaries, binary, eventually, get, workspace};
-use swarm_api::version::MinorVersion;
+use swarm_api::cluster::version::MinorVersion;
 use swarm_api::{
     AuditBatch, Certificate, Config, Kind, Network, Node, NotificationTarget, Secret, Service,
     Stack, StackManifest, Task, Volume,

@@ -8,7 +8,7 @@ use std::process::Command;
 use support::{
     Cluster, DEFAULT_TIMEOUT, Outcome, StampedBinaries, binary, eventually, write_executable,
 };
-use swarm_api::version::MinorVersion;
+use swarm_api::cluster::version::MinorVersion;
 
 const HOSTS: [&str; 2] = ["m1", "w1"];
 const FINALIZE: &[&str] = &["cluster", "upgrade", "finalize"];
@@ -69,7 +69,7 @@ fn check_client_is_rejected(cluster: &Cluster, version: MinorVersion) {
     assert_eq!(error.lines().count(), 1, "{error}");
 
     let versions = run_client(cluster, &skipped.path("swarmctl"), "version").ok();
-    assert_contains(&versions, swarm_api::version::binary());
+    assert_contains(&versions, swarm_api::cluster::version::binary());
 }
 
 /// Checks that the old version cannot restore a snapshot of the finalized cluster.

@@ -10,7 +10,7 @@ use std::os::unix::fs::symlink;
 use std::time::{Duration, Instant};
 
 use support::{SshHosts, eventually, fetch, under_route_load, workspace};
-use swarm_api::version::MinorVersion;
+use swarm_api::cluster::version::MinorVersion;
 
 const MANAGERS: u8 = 3;
 const ROUTE_HOST: &str = "demo.test";

@@ -1,10 +1,10 @@
-//! Copies of the binaries under test that have another version. See [`swarm_api::version::stamp`].
+//! Copies of the binaries under test that have another version. See [`swarm_api::cluster::version::stamp`].
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use swarm_api::version::stamp;
+use swarm_api::cluster::version::stamp;
 use tempfile::TempDir;
 
 use crate::command::binary;

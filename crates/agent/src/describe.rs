@@ -6,8 +6,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
-use swarm_api::constraint::normalize_arch;
 use swarm_api::id::Id;
+use swarm_api::service::constraint::normalize_arch;
 use swarm_api::{
     Driver, EngineDescription, GenericResource, Node, NodeDescription, Platform, Plugin, Resources,
     Task,
@@ -130,7 +130,7 @@ impl NodeInfo {
                 ..Resources::default()
             }),
             engine: Some(EngineDescription {
-                version: swarm_api::version::binary().into(),
+                version: swarm_api::cluster::version::binary().into(),
                 labels: self.engine_labels.borrow().clone(),
                 plugins: plugins(&self.plugins.volume_drivers()),
                 // Set by the executor.

@@ -268,7 +268,7 @@ impl HttpProxy {
         }
 
         let mut error = state.report.errors.join("; ");
-        swarm_api::sanitize::truncate_middle(&mut error, MAX_ERROR_BYTES);
+        swarm_api::text::sanitize::truncate_middle(&mut error, MAX_ERROR_BYTES);
 
         let error = if error.is_empty() { None } else { Some(error) };
         set_if_different(&self.shared.error, error);

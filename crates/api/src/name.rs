@@ -8,7 +8,7 @@ use std::sync::LazyLock;
 
 use regex::Regex;
 
-use crate::sanitize;
+use crate::text::sanitize;
 
 pub use random::{generate, random};
 

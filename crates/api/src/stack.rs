@@ -1,6 +1,13 @@
 //! Stack membership and name ownership. Docker's label assigns an object to a stack, and a stack
 //! owns the names that start with `STACK_`.
 
+pub mod gitops;
+pub mod policy;
+pub mod quota;
+pub mod snapshots;
+pub mod stack_clone;
+pub mod stack_inputs;
+
 use std::collections::BTreeMap;
 
 use prost::Message;

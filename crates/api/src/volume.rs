@@ -1,8 +1,12 @@
 //! Managed volumes: accessors for [`Volume`] and its operations. See `docs/design/volumes.md`.
 
+pub mod backup_exclusion;
+pub mod replica_data;
+
 use std::time::Duration;
 
-use crate::feature_gate::{Gate, containers_of};
+use crate::cluster::feature_gate::{Gate, containers_of};
+use crate::cluster::version::MinorVersion;
 use crate::generated::{
     Backup, BackupConsistency, CopyRef, InventoryStatus, LastRefresh, Node, NodeAvailability,
     NodeSpec, Object, RecentNode, RecentNodes, RetainedCopy, Volume, VolumeAssignment,
@@ -10,9 +14,8 @@ use crate::generated::{
 };
 use crate::id::Id;
 use crate::object::Stored;
-use crate::size::format_decimal;
+use crate::text::size::format_decimal;
 use crate::time::UnixTime;
-use crate::version::MinorVersion;
 
 /// Maximum number of entries in `Node.volumes`.
 pub const MAX_LOCAL_VOLUMES: usize = 256;

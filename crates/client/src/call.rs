@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use swarm_api::trust::MAX_ADMISSION_TIME;
+use swarm_api::image::trust::MAX_ADMISSION_TIME;
 use swarm_rpc::control_client::ControlClient;
 use swarm_rpc::{ErrorReason, InfoRequest, InfoResponse, accept, replica_read, request_id};
 use swarm_spec::volume::accept::format_list;
@@ -207,7 +207,7 @@ impl<'a> Retries<'a> {
         }
         let time_limit = match ErrorReason::from_status(&status) {
             ErrorReason::VerifyingImages => Some(MAX_ADMISSION_TIME + RETRY_TIMEOUT),
-            ErrorReason::TakingSnapshot => Some(swarm_api::snapshots::MAX_DURATION),
+            ErrorReason::TakingSnapshot => Some(swarm_api::stack::snapshots::MAX_DURATION),
             _ => None,
         };
         if let Some(limit) = time_limit {

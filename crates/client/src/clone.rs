@@ -5,7 +5,7 @@ mod rehearsal;
 
 use std::time::Duration;
 
-use swarm_api::stack_clone::Scrub;
+use swarm_api::stack::stack_clone::Scrub;
 use swarm_api::{DeployOutcome, DeployResult, StackRevision};
 use swarm_rpc::{
     ApplyStackRequest, GetStackRequest, GetStackResponse, RemoveStackRequest, StackResult,

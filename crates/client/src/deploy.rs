@@ -8,7 +8,7 @@ mod pin;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use swarm_api::stack_inputs;
+use swarm_api::stack::stack_inputs;
 use swarm_rpc::{ApplyStackRequest, ErrorReason, GetClusterRequest, StackResult};
 
 pub use error::DeployError;

@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
-use swarm_api::sanitize::escape_single_line;
+use swarm_api::text::sanitize::escape_single_line;
 use swarm_ca::ClientCredentials;
 use swarm_rpc::InfoRequest;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, BufReader, join};

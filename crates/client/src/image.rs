@@ -85,7 +85,7 @@ pub fn mounts_mut(spec: &mut ServiceSpec) -> Vec<&mut swarm_api::Mount> {
     container
         .mounts
         .iter_mut()
-        .filter(|mount| mount.r#type() == swarm_api::mount::Type::Image)
+        .filter(|mount| mount.r#type() == swarm_api::container::mount::Type::Image)
         .collect()
 }
 

@@ -7,7 +7,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use swarm_api::sanitize;
+use swarm_api::text::sanitize;
 use swarm_docker_types::container::HealthcheckResult;
 use swarm_rpc::{
     GetTaskRequest, HistoryRange, ListFailuresRequest, SubscribeLogsRequest, log_tail,

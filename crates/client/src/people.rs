@@ -1,7 +1,7 @@
 //! The people who can sign in to a cluster.
 
 use swarm_api::ClientKind;
-use swarm_api::natural_sort::natural_cmp;
+use swarm_api::text::natural_sort::natural_cmp;
 use swarm_rpc::{GetClusterRequest, ListPeopleRequest, ListPeopleResponse, PersonStatus};
 use tonic::Code;
 

@@ -1,5 +1,5 @@
 //! Waits for the caller's change of services to converge. The wait fails for the reasons in
-//! [`swarm_api::deployment_failure`], or if a volume cannot be moved.
+//! [`swarm_api::service::deployment_failure`], or if a volume cannot be moved.
 
 mod deadline;
 mod progress;
@@ -10,10 +10,11 @@ mod tracker;
 use std::collections::HashMap;
 use std::time::{Duration, SystemTime};
 
+use swarm_api::network::port_owner;
 use swarm_api::object::Stored;
 use swarm_api::rollout_status::State;
-use swarm_api::warning::{self, Warning};
-use swarm_api::{Filters, Node, Service, Task, Volume, port_owner};
+use swarm_api::text::warning::{self, Warning};
+use swarm_api::{Filters, Node, Service, Task, Volume};
 use swarm_rpc::{GetCanaryRequest, GetStackRequest, ListNodesRequest, ListServicesRequest};
 use swarm_spec::volume::claim::find_mount;
 use tokio::time::{Instant, timeout};
@@ -54,9 +55,9 @@ pub enum WaitError {
     /// The managers could not be queried.
     #[error(transparent)]
     Call(#[from] CallError),
-    #[error("failed to converge within {}", swarm_api::duration::format(*.0))]
+    #[error("failed to converge within {}", swarm_api::text::duration::format(*.0))]
     TimedOut(Duration),
-    #[error("failed to converge: no progress for {}", swarm_api::duration::format(*.0))]
+    #[error("failed to converge: no progress for {}", swarm_api::text::duration::format(*.0))]
     Stalled(Duration),
 }
 

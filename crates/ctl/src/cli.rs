@@ -60,7 +60,7 @@ use crate::registry_auth::{LoginFlags, LogoutFlags};
 
 /// Manage clusters of nodes, services and containers
 #[derive(Parser, Debug)]
-#[command(name = "swarmctl", version = swarm_api::version::binary(), disable_help_subcommand = true)]
+#[command(name = "swarmctl", version = swarm_api::cluster::version::binary(), disable_help_subcommand = true)]
 pub struct Cli {
     #[command(flatten)]
     target: DaemonTarget,
@@ -165,7 +165,7 @@ enum Command {
     Trust(TrustCommand),
     /// List the vulnerabilities of services, and manage the image scanners
     Scan(ScanFlags),
-    /// Manage the webhooks that receive notifications of failures
+    /// Manage the targets that receive notifications of failures
     #[command(subcommand)]
     Notification(NotificationCommand),
     /// Manage disk usage and stream events on a node

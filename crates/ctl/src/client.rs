@@ -128,7 +128,7 @@ impl Client {
     /// Returns a client for requests that read all files of the cluster registry. A garbage
     /// collection makes two such calls.
     pub fn with_registry_timeout(&self) -> Self {
-        let timeout = 3 * swarm_api::registry_content::STORAGE_TIMEOUT;
+        let timeout = 3 * swarm_api::image::registry_content::STORAGE_TIMEOUT;
         Client { daemon: self.daemon.clone().with_attempt_timeout(timeout), ..self.clone() }
     }
 

@@ -25,4 +25,4 @@ pub use completion::{COMPLETE_COMMAND, complete};
 // Exported for fuzzing.
 pub use output::template;
 
-use swarm_api::natural_sort;
+use swarm_api::text::natural_sort;

@@ -18,7 +18,7 @@ use std::fmt::Display;
 use std::io::{self, IsTerminal, Write};
 
 use parking_lot::Mutex;
-use swarm_api::sanitize::escape_control;
+use swarm_api::text::sanitize::escape_control;
 
 /// Prints a line to stdout, escaping control characters.
 pub fn line(text: impl Display) -> io::Result<()> {
@@ -50,7 +50,7 @@ pub fn diagnostic(text: impl Display) {
 
 /// Prints a warning to stderr, with the prefix `warning:`.
 pub fn warning(text: impl Display) {
-    diagnostic(swarm_api::warning::with_prefix(&text.to_string()));
+    diagnostic(swarm_api::text::warning::with_prefix(&text.to_string()));
 }
 
 /// Prints the lines of warnings to stderr. Leaves out those that an earlier call has printed,

@@ -29,7 +29,7 @@ pub use update::{ContainerUpdate, parse_update};
 
 /// Name under which the built-in runtime is reported. It is Docker's default, so `inspect` output
 /// is also valid for Docker.
-pub const DEFAULT_RUNTIME: &str = swarm_api::runtime::BUILT_IN;
+pub const DEFAULT_RUNTIME: &str = swarm_api::container::runtime::BUILT_IN;
 
 /// Shortest duration that a health check setting accepts.
 const MIN_HEALTHCHECK_DURATION: Duration = Duration::from_millis(1);
@@ -88,7 +88,7 @@ pub fn parse(name: &str, body: Fields) -> Result<ContainerCreate> {
     let requests = list(&host_config.device_requests).into_iter();
     let mut devices: Vec<_> = requests.map(devices::parse).collect::<Result<_>>()?;
     devices::apply_runtime(&host_config.runtime, &spec.env, &mut devices)?;
-    spec.runtime = swarm_api::runtime::canonical(&host_config.runtime).to_owned();
+    spec.runtime = swarm_api::container::runtime::canonical(&host_config.runtime).to_owned();
 
     spec.log_config = parse_log_config(&host_config.log_config)?;
     let endpoints = network::parse(&request, &mut spec, &mut settings)?;

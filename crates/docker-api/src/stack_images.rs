@@ -4,7 +4,7 @@
 //! Every decision uses the cluster's current state, so only a manager accepts such a request.
 
 use axum::http::StatusCode;
-use swarm_api::constraint::Constraint;
+use swarm_api::service::constraint::Constraint;
 use swarm_api::{Cluster, TrustRule};
 use swarm_client::build::{BuildRestriction, stack_of_name};
 use swarm_client::call;

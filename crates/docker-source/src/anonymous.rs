@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::Deserialize;
-use swarm_api::sanitize::escape_single_line;
-use swarm_api::size::format_decimal;
+use swarm_api::text::sanitize::escape_single_line;
+use swarm_api::text::size::format_decimal;
 use swarm_rpc::migration_finding::Kind;
 use swarm_rpc::{MigrationChoices, MigrationFinding};
 

@@ -260,5 +260,8 @@ fn name_of(annotations: &Option<swarm_api::Annotations>) -> String {
 fn move_order(stack: &AssessedStack) -> (bool, bool) {
     let containers = stack.services.iter().filter_map(|service| service.spec.as_ref()?.container());
     let mut mounts = containers.flat_map(|container| &container.mounts);
-    (mounts.any(swarm_api::docker_socket::is_socket_mount), !stack.plan.stopped_services.is_empty())
+    (
+        mounts.any(swarm_api::container::docker_socket::is_socket_mount),
+        !stack.plan.stopped_services.is_empty(),
+    )
 }

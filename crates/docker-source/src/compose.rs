@@ -195,7 +195,7 @@ fn escape_dollar_signs(value: &mut Value) {
 }
 
 fn single_line(text: &str) -> String {
-    swarm_api::sanitize::escape_single_line(text).into_owned()
+    swarm_api::text::sanitize::escape_single_line(text).into_owned()
 }
 
 /// Removes the differences between specs that have no effect on their tasks. `key` is the service's

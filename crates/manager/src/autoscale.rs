@@ -12,8 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use swarm_api::defaults::AUTOSCALE_COOLDOWN;
 use swarm_api::id::Id;
+use swarm_api::service::defaults::AUTOSCALE_COOLDOWN;
 use swarm_api::time::{UnixTime, to_std_or};
 use swarm_api::{ScaleEvent, Service, Task};
 use swarm_controller::clock::Clock;

@@ -27,7 +27,7 @@ const DEFAULT_REGISTRY_CERT_DIRS: [&str; 2] = ["/etc/swarmd/certs.d", "/etc/dock
 
 /// Node daemon that runs the manager and the agent in one process.
 #[derive(Debug, Parser)]
-#[command(name = "swarmd", version = swarm_api::version::binary(), about)]
+#[command(name = "swarmd", version = swarm_api::cluster::version::binary(), about)]
 pub struct Args {
     /// Configuration file in TOML format, whose keys are the names of these flags. Flags and
     /// environment variables override it (default: /etc/swarmd/config.toml, if it exists)
@@ -189,7 +189,7 @@ pub struct Args {
     #[arg(long, value_parser = parse_label, value_name = "KEY=VALUE")]
     pub log_opt: Vec<(String, String)>,
     /// Keep the logs of removed tasks for this time after their last line (e.g., 30d or 12h)
-    #[arg(long, default_value = "7d", value_name = "DURATION", value_parser = swarm_api::duration::parse_with_days)]
+    #[arg(long, default_value = "7d", value_name = "DURATION", value_parser = swarm_api::text::duration::parse_with_days)]
     pub log_retention: Duration,
     /// Limit container logs to this share of the disk
     #[arg(long, default_value = "10", value_name = "PERCENT", value_parser = clap::value_parser!(u8).range(1..=100))]

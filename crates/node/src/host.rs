@@ -12,7 +12,7 @@ use swarm_agent::LocalState;
 use swarm_agent::attachments::Attachments;
 use swarm_agent::disk_pressure;
 use swarm_agent::session_state::SessionState;
-use swarm_api::version::MinorVersion;
+use swarm_api::cluster::version::MinorVersion;
 use swarm_api::{DiskPressure, GenericResource};
 use swarm_budget::{Budgets, Pool};
 use swarm_ca::ApiTls;

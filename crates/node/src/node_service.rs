@@ -62,7 +62,7 @@ impl NodeControl for NodeService {
     async fn info(&self, _: Request<InfoRequest>) -> Result<Response<InfoResponse>, Status> {
         let host = &self.membership.host;
         let mut info = InfoResponse {
-            version: swarm_api::version::binary().into(),
+            version: swarm_api::cluster::version::binary().into(),
             hostname: host.args.node_name(),
             ..InfoResponse::default()
         };

@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, Result, bail, ensure};
+use swarm_api::cluster::version::MinorVersion;
 use swarm_api::id::{Id, IdBuf};
-use swarm_api::version::MinorVersion;
 use swarm_api::{Node, id};
 use swarm_ca::{CertificateSubject, StoredIdentity};
 use swarm_manager::snapshot::recovery::{NewManager, RecoveredState, restore};

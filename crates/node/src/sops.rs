@@ -2,7 +2,7 @@
 //! process.
 
 use futures::future::BoxFuture;
-use swarm_api::sanitize::{escape_single_line, truncate_middle};
+use swarm_api::text::sanitize::{escape_single_line, truncate_middle};
 use swarm_control::{AgeKeyPair, EncryptedFile, Sops, SopsError};
 use swarm_stack_source::sops::{self, DecryptRequest, DecryptResponse, FileError, KeyPair};
 use swarm_stack_source::{SourceError, StackHelper};

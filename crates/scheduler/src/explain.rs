@@ -2,9 +2,10 @@
 //! scheduling.
 
 use swarm_api::id::IdBuf;
-use swarm_api::size::format_binary;
+use swarm_api::network::port;
+use swarm_api::text::size::format_binary;
 use swarm_api::time::UnixTime;
-use swarm_api::{Node, NodeAvailability, Protocol, port};
+use swarm_api::{Node, NodeAvailability, Protocol};
 
 use crate::cluster::ClusterView;
 use crate::filter::{Filter, Requirements, is_driver_missing, missing_device, normalize_platform};

@@ -6,9 +6,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use swarm_api::constraint::Constraint;
-use swarm_api::gpu::MissingDevice;
-use swarm_api::{HostAccess, Node, Platform, TaskSpec, mount};
+use swarm_api::container::gpu::MissingDevice;
+use swarm_api::container::mount;
+use swarm_api::service::constraint::Constraint;
+use swarm_api::{HostAccess, Node, Platform, TaskSpec};
 
 use crate::node::NodeInfo;
 use crate::reservation::Reservation;

@@ -8,7 +8,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Deref;
 
-use swarm_api::natural_sort::natural_cmp;
+use swarm_api::text::natural_sort::natural_cmp;
 use swarm_api::{HttpSettings, LogExport, Node, Service, StackQuotaStatus, Task, stack};
 use swarm_client::cache::Cache;
 use swarm_rpc::{UsageSample, VolumeSummary};

@@ -50,7 +50,7 @@ pub async fn versions(
                     td {
                         (version.author)
                         @if !version.commit.is_empty() {
-                            p.hint { "commit " (swarm_api::gitops::short_commit(version.commit)) }
+                            p.hint { "commit " (swarm_api::stack::gitops::short_commit(version.commit)) }
                         }
                     }
                     td.image { (image_name(version.spec)) }

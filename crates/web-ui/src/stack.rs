@@ -168,7 +168,7 @@ pub fn latest_revision(stack: &GetStackResponse) -> u64 {
 pub fn with_warnings(mut message: String, warnings: &[String]) -> String {
     for line in warnings {
         message.push_str("; ");
-        message.push_str(&swarm_api::warning::with_prefix(line));
+        message.push_str(&swarm_api::text::warning::with_prefix(line));
     }
     message
 }

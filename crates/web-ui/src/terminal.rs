@@ -41,7 +41,7 @@ pub async fn serve(mut socket: WebSocket, client: Client, container: ContainerRe
 
 /// Closes the WebSocket with a reason, which the web UI displays.
 pub async fn close(mut socket: WebSocket, mut reason: String) {
-    swarm_api::sanitize::truncate_middle(&mut reason, MAX_CLOSE_REASON_LEN);
+    swarm_api::text::sanitize::truncate_middle(&mut reason, MAX_CLOSE_REASON_LEN);
     let frame = CloseFrame { code: axum::extract::ws::close_code::NORMAL, reason: reason.into() };
     // The browser may have disconnected already.
     let _ = socket.send(Message::Close(Some(frame))).await;

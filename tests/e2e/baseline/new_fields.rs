@@ -13,9 +13,9 @@ use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint};
 use prost_types::field_descriptor_proto::Type;
 use prost_types::{DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorSet};
-use swarm_api::feature_gate::{GATES, Gate};
+use swarm_api::cluster::feature_gate::{GATES, Gate};
+use swarm_api::cluster::version::MinorVersion;
 use swarm_api::object::Stored;
-use swarm_api::version::MinorVersion;
 use swarm_api::{Cluster, Object};
 use swarm_rpc::schema::methods;
 

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use support::{Outcome, StampedBinaries, binary, workspace};
-use swarm_api::version::{self, MinorVersion};
+use swarm_api::cluster::version::{self, MinorVersion};
 use swarm_release::testing::TemporaryKey;
 use swarm_release::{Format, INSTALLED_KEYS_PATH};
 use tempfile::TempDir;

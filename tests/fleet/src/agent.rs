@@ -63,7 +63,7 @@ impl Agent {
             platform: Some(Platform { architecture: "x86_64".into(), os: "linux".into() }),
             resources: Some(resources),
             engine: Some(EngineDescription {
-                version: swarm_api::version::binary().into(),
+                version: swarm_api::cluster::version::binary().into(),
                 ..EngineDescription::default()
             }),
             data_path_addr: address.to_string(),

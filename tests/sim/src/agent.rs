@@ -279,7 +279,7 @@ impl Agent {
         let stored = view.get::<Node>(Id::new(&self.node_id))?.description.clone();
 
         let mut description = stored.unwrap_or_default();
-        swarm_api::version::binary()
+        swarm_api::cluster::version::binary()
             .clone_into(&mut description.engine.get_or_insert_default().version);
         Some(description)
     }

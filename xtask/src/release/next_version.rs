@@ -22,7 +22,7 @@ pub fn patch_number() -> Result<String> {
     Ok(format!("{major}.{minor}.{patch}"))
 }
 
-/// Rewrites the stamp that `crates/api/src/version/stamp.rs` defines. The files may be hard links
+/// Rewrites the stamp that `crates/api/src/cluster/version/stamp.rs` defines. The files may be hard links
 /// to the binaries under test, because sed replaces them instead of modifying them.
 pub fn stamp(bin_dir: &Path, new_version: &str) -> Result<()> {
     let old_version = env!("CARGO_PKG_VERSION");

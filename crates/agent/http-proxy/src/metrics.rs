@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use http::StatusCode;
-use swarm_api::latency::{BUCKET_COUNT, bucket};
+use swarm_api::ingress::latency::{BUCKET_COUNT, bucket};
 
 use crate::worker::PerWorker;
 
@@ -32,7 +32,7 @@ pub struct RouteMetrics {
     pub path: String,
     /// Responses by status class, from 1xx to 5xx.
     pub responses: [u64; 5],
-    /// Responses by time to the response headers, not cumulative. See `swarm_api::latency` for the
+    /// Responses by time to the response headers, not cumulative. See `swarm_api::ingress::latency` for the
     /// buckets.
     pub latency_buckets: Vec<u64>,
     /// Sum of the times to the response headers.

@@ -2,7 +2,7 @@
 
 use swarm_api::DiskPressure;
 use swarm_api::disk_pressure::Level;
-use swarm_api::size::format_decimal;
+use swarm_api::text::size::format_decimal;
 use swarm_api::time::UnixTime;
 use swarm_problem::{CHECK_FAILED, Check, Kind, Object, Report, Severity};
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use swarm_api::id::Id;
-use swarm_api::nat::UNENCRYPTED_ACROSS_NAT;
+use swarm_api::network::nat::UNENCRYPTED_ACROSS_NAT;
 use swarm_api::time::to_std;
 use swarm_api::{
     Backend, NetworkAssignment, NetworkProbeResult, NetworkSpec, Node, PeerAssignment, PeerPath,

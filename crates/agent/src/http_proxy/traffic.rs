@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use swarm_api::id::IdBuf;
-use swarm_api::latency::{BUCKET_COUNT, fine};
+use swarm_api::ingress::latency::{BUCKET_COUNT, fine};
 use swarm_api::{HttpTraffic, Service};
 
 /// Limits that keep a compromised proxy from making the heartbeat too large, after which the node

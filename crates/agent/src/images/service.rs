@@ -6,8 +6,8 @@ mod scan;
 use std::sync::Arc;
 
 use swarm_api::ApiClient;
-use swarm_api::image_access::ImagePolicy;
-use swarm_api::sanitize;
+use swarm_api::image::image_access::ImagePolicy;
+use swarm_api::text::sanitize;
 use swarm_ca::Caller;
 use swarm_engine::Engine;
 use swarm_image::{CopyResult, ImageError, IndexEntrySpec, RepositoryAccess, Restriction};

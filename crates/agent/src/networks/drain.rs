@@ -6,7 +6,8 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use swarm_api::{Task, duration};
+use swarm_api::Task;
+use swarm_api::text::duration;
 use swarm_http_proxy::supervisor::Report;
 use swarm_rpc::dispatcher_client::DispatcherClient;
 use swarm_rpc::{AwaitDrainedRequest, AwaitDrainedResponse, NetworksAppliedRequest};

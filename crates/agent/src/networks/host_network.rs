@@ -12,8 +12,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ipnet::Ipv4Net;
-use swarm_api::port::to_host_ip;
-use swarm_api::subnet::{is_catch_all, subnets_overlap};
+use swarm_api::network::port::to_host_ip;
+use swarm_api::network::subnet::{is_catch_all, subnets_overlap};
 use swarm_api::{ClosedPorts, FirewallBlock, FloatingAddressStatus, PortOwner};
 use swarm_overlay_net::PortConflict;
 use swarm_sandbox::network::DEFAULT_NETWORK_NAME;
@@ -174,7 +174,7 @@ impl Networks {
         match self.shared.net.port_report().await {
             Ok(report) => {
                 state.port_owners = report.owners.iter().map(to_api_owner).collect();
-                swarm_api::port_owner::sanitize(&mut state.port_owners);
+                swarm_api::network::port_owner::sanitize(&mut state.port_owners);
                 port_conflicts = report.conflicts;
             }
             Err(error) => tracing::debug!(%error, "failed to list the owners of ports"),

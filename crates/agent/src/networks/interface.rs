@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use swarm_api::id::IdBuf;
-use swarm_api::interface::parse_mac;
+use swarm_api::network::interface::parse_mac;
 use swarm_api::{InterfaceConfig, Network, TaskSpec};
 use swarm_overlay_net::{Attachment, InterfaceName};
 

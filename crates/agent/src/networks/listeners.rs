@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
 use swarm_api::ListeningSockets;
-use swarm_api::readiness::{ContainerPort, ContainerPorts};
+use swarm_api::service::readiness::{ContainerPort, ContainerPorts};
 use swarm_dns::stub::RESOLVER_ADDR;
 use swarm_overlay_net::netlink::sock_diag::{self, TcpSocket};
 

@@ -7,7 +7,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::Ipv4Net;
 use swarm_api::id::Id;
-use swarm_api::port::host_addresses;
+use swarm_api::network::port::host_addresses;
 use swarm_api::{
     Backend, Driver, EndpointAssignment, LbPolicy, NetworkAssignment, NetworkSpec, Node,
     NodeAddress, PeerAssignment, PortConfig, Protocol,
@@ -480,7 +480,10 @@ pub(crate) mod tests {
         let ipv6 = table.ipv6.unwrap();
         let ipv4: Ipv4Addr = "10.0.1.5".parse().unwrap();
         // The node must derive the same address as the managers.
-        assert_eq!(ipv6.derive_address(ipv4), swarm_api::subnet::derive_ipv6(ipv6.subnet, ipv4));
+        assert_eq!(
+            ipv6.derive_address(ipv4),
+            swarm_api::network::subnet::derive_ipv6(ipv6.subnet, ipv4)
+        );
     }
 
     #[test]

@@ -7,10 +7,9 @@ use std::sync::Arc;
 
 use ipnet::IpNet;
 use swarm_api::id::{Id, IdBuf};
-use swarm_api::port::host_addresses;
-use swarm_api::{
-    EndpointAssignment, NetworkPolicyAssignment, PortConfig, Service, Task, floating_address, stack,
-};
+use swarm_api::network::floating_address;
+use swarm_api::network::port::host_addresses;
+use swarm_api::{EndpointAssignment, NetworkPolicyAssignment, PortConfig, Service, Task, stack};
 use swarm_network_policy::{Identity, Policy};
 use swarm_overlay_net::{
     Member, NetError, NodeServices, Policies, PolicyTable, PortClaim, PortClients, ServiceTasks,

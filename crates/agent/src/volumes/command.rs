@@ -71,7 +71,7 @@ pub fn tail(output: &[u8]) -> String {
     let output = output.trim_ascii();
     let tail = String::from_utf8_lossy(&output[output.len().saturating_sub(OUTPUT_TAIL_LEN)..]);
     let lines: Vec<&str> = tail.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
-    swarm_api::sanitize::escape_single_line(&lines.join("; ")).into_owned()
+    swarm_api::text::sanitize::escape_single_line(&lines.join("; ")).into_owned()
 }
 
 #[cfg(test)]

@@ -17,9 +17,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_api::object::Stored;
+use swarm_api::text::sanitize;
 use swarm_api::{
     Backup, BackupRepository, Volume, VolumeAssignment, VolumeOperation, VolumePhase,
-    VolumeProgress, VolumeStage, sanitize,
+    VolumeProgress, VolumeStage,
 };
 use swarm_disk::{DiskSpace, Level};
 use swarm_engine::volume::{CopyId, StagedCopy};

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use swarm_api::VolumeStage;
 use swarm_api::object::Stored;
-use swarm_api::snapshots::CAPTURE_TIMEOUT;
+use swarm_api::stack::snapshots::CAPTURE_TIMEOUT;
 use swarm_engine::VolumePause;
 use swarm_volume::job::{Command, Event, Job, JobError, Moment};
 use swarm_volume::worker::Worker;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, future};
-use swarm_api::sanitize;
+use swarm_api::text::sanitize;
 use swarm_rpc::VolumeChunk;
 use swarm_volume::job::{Command, ErrorKind, Event, Job, JobError};
 use swarm_volume::worker::Worker;

@@ -123,10 +123,10 @@ fn continues_range(first: &PortConfig, length: u32, port: &PortConfig) -> bool {
 }
 
 fn format_range(first: &PortConfig, length: u32) -> String {
-    let address = swarm_api::port::format_host(&first.host_ip);
+    let address = swarm_api::network::port::format_host(&first.host_ip);
     let published = format_span(first.published, length);
     let target = format_span(first.target, length);
-    let protocol = swarm_api::port::protocol_name(first.protocol());
+    let protocol = swarm_api::network::port::protocol_name(first.protocol());
     format!("{address}:{published}->{target}/{protocol}")
 }
 
@@ -193,7 +193,7 @@ mod tests {
     #[test]
     fn merges_only_long_lists_of_host_ports() {
         let describe = |range: &str| {
-            let mut bound = swarm_api::port::parse_short(range).unwrap();
+            let mut bound = swarm_api::network::port::parse_short(range).unwrap();
             for port in &mut bound {
                 port.set_mode(PublishMode::Host);
             }
@@ -206,11 +206,11 @@ mod tests {
 
     #[test]
     fn merges_consecutive_ports_into_ranges() {
-        let mut list = swarm_api::port::parse_short("80-81:80-81").unwrap();
-        list.extend(swarm_api::port::parse_short("53:53/udp").unwrap());
-        list.extend(swarm_api::port::parse_short("8080:80").unwrap());
-        list.extend(swarm_api::port::parse("published=9,target=9,mode=host").unwrap());
-        list.extend(swarm_api::port::parse_short("127.0.0.1:82:82").unwrap());
+        let mut list = swarm_api::network::port::parse_short("80-81:80-81").unwrap();
+        list.extend(swarm_api::network::port::parse_short("53:53/udp").unwrap());
+        list.extend(swarm_api::network::port::parse_short("8080:80").unwrap());
+        list.extend(swarm_api::network::port::parse("published=9,target=9,mode=host").unwrap());
+        list.extend(swarm_api::network::port::parse_short("127.0.0.1:82:82").unwrap());
         let expected = "*:80-81->80-81/tcp, *:8080->80/tcp, 127.0.0.1:82->82/tcp, *:53->53/udp";
         assert_eq!(ports(&list), expected);
     }

@@ -110,7 +110,7 @@ impl ServiceResponse {
     /// The Docker CLI prints the warnings of a service as they are, so each gets its prefix here.
     pub fn new(id: String, warnings: Vec<String>) -> Self {
         let lines: Vec<String> =
-            warnings.iter().map(|text| swarm_api::warning::with_prefix(text)).collect();
+            warnings.iter().map(|text| swarm_api::text::warning::with_prefix(text)).collect();
         Self { id, warnings: crate::non_empty(lines) }
     }
 }

@@ -49,7 +49,7 @@ names! {
 
 /// Returns the name of the user namespace mode, or `None` for the default.
 pub fn userns_mode(userns: Userns) -> Option<&'static str> {
-    (userns != Userns::Default).then(|| api::userns::as_str(userns))
+    (userns != Userns::Default).then(|| api::container::userns::as_str(userns))
 }
 
 objects! {

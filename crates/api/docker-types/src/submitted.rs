@@ -12,8 +12,9 @@ use std::collections::HashMap;
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use swarm_api as api;
+use swarm_api::service::defaults;
 use swarm_api::time::to_proto;
-use swarm_api::{self as api, defaults};
 
 use crate::attachment::Networks;
 use crate::service::{Service, response_spec};

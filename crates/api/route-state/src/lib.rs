@@ -10,9 +10,9 @@ use std::cell::LazyCell;
 use std::collections::BTreeSet;
 
 use prost::Message;
+use swarm_api::ingress::route::{MAX_ROUTE_BYTES_PER_SERVICE, effective_routes};
 use swarm_api::object::Stored;
-use swarm_api::policy::grant_command;
-use swarm_api::route::{MAX_ROUTE_BYTES_PER_SERVICE, effective_routes};
+use swarm_api::stack::policy::grant_command;
 use swarm_api::stack::stack_of;
 use swarm_api::{HttpRoute, HttpSettings, LabelRoutes, Service, ServiceSpec};
 use swarm_spec::permission::{Need, route_need};

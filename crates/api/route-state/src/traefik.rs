@@ -3,7 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use swarm_api::{HttpRoute, HttpSettings, LabelRoutes, Service, sanitize};
+use swarm_api::text::sanitize;
+use swarm_api::{HttpRoute, HttpSettings, LabelRoutes, Service};
 
 mod definitions;
 mod entry_points;
@@ -27,7 +28,7 @@ use middleware::Steps;
 
 /// Maximum number of alternatives in all rules of a service. The middleware is validated for each
 /// of them.
-const MAX_ALTERNATIVES: usize = swarm_api::route::MAX_ROUTES_PER_SERVICE;
+const MAX_ALTERNATIVES: usize = swarm_api::ingress::route::MAX_ROUTES_PER_SERVICE;
 /// Limits for the warnings, which are stored with the service.
 const MAX_WARNINGS: usize = 32;
 const MAX_WARNING_BYTES: usize = 400;

@@ -8,7 +8,7 @@
 use std::collections::VecDeque;
 use std::time::{Duration, SystemTime};
 
-use swarm_api::sanitize::{escape_single_line, truncate_middle};
+use swarm_api::text::sanitize::{escape_single_line, truncate_middle};
 
 use crate::{LogOptions, LogSelector, SubscribeLogsMessage, SubscribeLogsRequest};
 

@@ -4,7 +4,7 @@
 //! a newer client that has unknown fields, because ignoring them would report a success for
 //! something that was not done.
 
-use swarm_api::version::{self, MinorVersion};
+use swarm_api::cluster::version::{self, MinorVersion};
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Code, Status};
 

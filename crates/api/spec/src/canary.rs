@@ -1,6 +1,6 @@
 //! Checks whether a service can have canary releases. See `docs/design/http-ingress.md`.
 
-pub use swarm_api::canary::*;
+pub use swarm_api::service::canary::*;
 use swarm_api::service_spec::Mode;
 use swarm_api::{Service, ServiceSpec};
 

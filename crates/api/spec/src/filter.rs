@@ -11,8 +11,9 @@ pub use object::ObjectFilter;
 pub use pattern::Patterns;
 use pattern::{MAX_PATTERN_LEN, MAX_PATTERNS};
 use serde_json::Value;
+use swarm_api::Filters;
+use swarm_api::text::timestamp;
 use swarm_api::time::to_nanos;
-use swarm_api::{Filters, timestamp};
 
 /// Error returned for an invalid filter.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]

@@ -194,7 +194,7 @@ fn check_mode(options: Options<'_>) -> Result<(), LogDriverError> {
         let reason = "max-buffer-size option is only supported with 'mode=non-blocking'";
         return Err(options::invalid("max-buffer-size", reason));
     }
-    options.parse("max-buffer-size", swarm_api::size::parse_ram).map(drop)
+    options.parse("max-buffer-size", swarm_api::text::size::parse_ram).map(drop)
 }
 
 /// Validates the log driver of a service. The defaults of a node may still add the driver's name

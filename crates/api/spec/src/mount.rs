@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
-pub use swarm_api::mount::*;
-use swarm_api::{Mount, size};
+use swarm_api::Mount;
+pub use swarm_api::container::mount::*;
+use swarm_api::text::size;
 
 /// Validates the options of a volume. If the local driver has any, `type` and `device` are required
 /// and `o` is optional. A plugin validates its own options when it creates the volume.

@@ -11,8 +11,9 @@ mod route;
 #[cfg(test)]
 mod tests;
 
-use swarm_api::policy::{Permission, PermissionKind};
+use swarm_api::container::userns;
 use swarm_api::service_spec::Mode;
+use swarm_api::stack::policy::{Permission, PermissionKind};
 use swarm_api::*;
 
 pub use self::route::route_need;

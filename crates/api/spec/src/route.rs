@@ -15,10 +15,10 @@ mod tests;
 mod validate;
 
 use swarm_api::REDACTED;
-use swarm_api::constraint::ConstraintError;
-use swarm_api::duration::DurationError;
 use swarm_api::name::NameError;
-use swarm_api::size::SizeError;
+use swarm_api::service::constraint::ConstraintError;
+use swarm_api::text::duration::DurationError;
+use swarm_api::text::size::SizeError;
 
 pub use conflict::{Conflict, RouteIndex};
 pub use credentials::{redact_route, redact_routes, redact_user_labels, restore_redacted};
@@ -29,7 +29,7 @@ pub use parse::{
 };
 pub use path::canonical_path;
 pub use settings::canonicalize_settings;
-pub use swarm_api::route::*;
+pub use swarm_api::ingress::route::*;
 pub use validate::{canonicalize, canonicalize_all, unroutable_reason};
 
 /// Error returned for an invalid route or invalid HTTP settings.
@@ -97,7 +97,7 @@ impl RouteError {
     /// Creates the error for an invalid `value` of `field`.
     fn invalid(field: &str, value: &str, reason: impl std::fmt::Display) -> Self {
         let mut value = value.escape_debug().to_string();
-        swarm_api::sanitize::truncate_middle(&mut value, 120);
+        swarm_api::text::sanitize::truncate_middle(&mut value, 120);
         Self::InvalidValue { field: field.to_owned(), value, reason: reason.to_string() }
     }
 }

@@ -7,16 +7,15 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use swarm_api::cgroup::CgroupError;
-use swarm_api::gpu::GpuError;
-use swarm_api::hook::InvalidHook;
-use swarm_api::host_access::InvalidDeviceRule;
-use swarm_api::interface::InterfaceError;
-use swarm_api::mount::Type;
+use swarm_api::container::cgroup::CgroupError;
+use swarm_api::container::gpu::GpuError;
+use swarm_api::container::hook::InvalidHook;
+use swarm_api::container::host_access;
+use swarm_api::container::host_access::InvalidDeviceRule;
+use swarm_api::container::mount::Type;
 use swarm_api::name::NameError;
-use swarm_api::{
-    ContainerSpec, HostAccess, IpcMode, Mount, PortConfig, TaskSpec, host_access, limits, name,
-};
+use swarm_api::network::interface::InterfaceError;
+use swarm_api::{ContainerSpec, HostAccess, IpcMode, Mount, PortConfig, TaskSpec, limits, name};
 use swarm_reference::{ImageRef, ImageRefError};
 use swarm_template::{self as template, TemplateError};
 
@@ -122,7 +121,7 @@ pub enum Unrunnable {
     #[error(transparent)]
     Name(#[from] NameError),
     #[error(transparent)]
-    Runtime(#[from] swarm_api::runtime::InvalidName),
+    Runtime(#[from] swarm_api::container::runtime::InvalidName),
     #[error(transparent)]
     Template(#[from] TemplateError),
 }
@@ -140,7 +139,7 @@ pub fn check(task: &TaskSpec, ports: &[PortConfig]) -> Result<(), Unrunnable> {
         check_joined_network(task, container, ports)?;
     }
 
-    swarm_api::runtime::check_name(&container.runtime)?;
+    swarm_api::container::runtime::check_name(&container.runtime)?;
     check_process(container)?;
     check_env(&container.env)?;
     container.mounts.iter().try_for_each(check_mount_target)?;

@@ -10,9 +10,8 @@ use prost::Message;
 use prost::encoding::{WireType, decode_key, decode_varint};
 use prost_types::field_descriptor_proto::{Label, Type};
 use prost_types::{DescriptorProto, EnumDescriptorProto, FieldDescriptorProto};
-use swarm_api::{
-    ConfigSpec, FieldChange, NetworkSpec, SecretSpec, ServiceSpec, duration, sanitize, schema, time,
-};
+use swarm_api::text::{duration, sanitize};
+use swarm_api::{ConfigSpec, FieldChange, NetworkSpec, SecretSpec, ServiceSpec, schema, time};
 
 pub use merge::apply_changes;
 

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 pub use swarm_api::REDACTED;
-use swarm_api::mount::is_local_driver;
+use swarm_api::container::mount::is_local_driver;
 use swarm_api::{Mount, ServiceSpec};
 
 /// Mount options that never carry a credential.

@@ -1,8 +1,8 @@
 //! Accessors for networks.
 
-use crate::driver::Driver;
 use crate::generated::{Network, NetworkSpec};
 use crate::name;
+use crate::network::driver::Driver;
 use crate::object::{Stored, annotation_name};
 
 /// Per-packet overhead of VXLAN over IPv4, in bytes.

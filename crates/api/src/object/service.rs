@@ -1,13 +1,13 @@
 //! Accessors for services and service specs.
 
+use crate::container::mount::Type;
 use crate::generated::service_spec::Mode;
 use crate::generated::{
     ContainerSpec, JobRun, NetworkAttachmentConfig, PortConfig, ReplicatedMode, RestartPolicy,
     Schedule, Service, ServiceSpec, Task, TaskSpec, UpdateConfig, UpdateState,
 };
-use crate::mount::Type;
+use crate::network::port;
 use crate::object::{Stored, annotation_name};
-use crate::port;
 
 impl ServiceSpec {
     /// Returns the service name, or an empty string if it is unset.

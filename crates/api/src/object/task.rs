@@ -2,7 +2,7 @@
 
 use crate::generated::{ContainerSpec, Task, TaskState, TaskStatus};
 use crate::object::annotation_name;
-use crate::sanitize;
+use crate::text::sanitize;
 
 /// Maximum length in bytes of the reason for a user namespace fallback.
 const MAX_USERNS_FALLBACK_LEN: usize = 256;

@@ -35,7 +35,7 @@ mod volume_policy;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fmt::Display;
 
-use swarm_api::snapshots::MAX_SNAPSHOTS;
+use swarm_api::stack::snapshots::MAX_SNAPSHOTS;
 use swarm_api::{Annotations, name};
 
 pub use container::effective_capabilities;

@@ -7,7 +7,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::fmt::{Display, Formatter};
 use std::sync::Arc;
 
-use swarm_api::warning::count_services;
+use swarm_api::text::warning::count_services;
 
 use crate::dotenv::Remark;
 

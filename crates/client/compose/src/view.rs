@@ -6,7 +6,8 @@ use std::ops::RangeInclusive;
 use std::str::FromStr;
 
 use num_traits::PrimInt;
-use swarm_api::{duration, size, time};
+use swarm_api::text::{duration, size};
+use swarm_api::time;
 
 use crate::diagnostic::{Diagnostic, Report};
 use crate::node::{Entry, Node, Value};

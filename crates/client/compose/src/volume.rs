@@ -1,6 +1,6 @@
 //! Parser for Docker's short volume syntax: `[source:]target[:options]`.
 
-use swarm_api::mount::Type;
+use swarm_api::container::mount::Type;
 
 /// A parsed short-syntax volume.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,6 +1,6 @@
 //! Checks whether a host can become a node. Pure.
 
-use swarm_api::size::format_binary;
+use swarm_api::text::size::format_binary;
 
 use super::facts::Facts;
 

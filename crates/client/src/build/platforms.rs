@@ -2,7 +2,7 @@
 //! connected node, which requires an emulator for `RUN` instructions. The images are then combined
 //! into a manifest list.
 
-use swarm_api::constraint::normalize_arch;
+use swarm_api::service::constraint::normalize_arch;
 use swarm_api::{Node, NodeRole};
 use swarm_docker_types::image::ImageInspect;
 use swarm_docker_types::progress::ProgressMessage;

@@ -2,9 +2,9 @@
 //! See `docs/design/images.md`.
 
 use serde::{Deserialize, Serialize};
-use swarm_api::image_access::ImagePolicy;
-use swarm_api::policy::{PermissionKind, grant_command};
-use swarm_api::quota::UNLIMITED;
+use swarm_api::image::image_access::ImagePolicy;
+use swarm_api::stack::policy::{PermissionKind, grant_command};
+use swarm_api::stack::quota::UNLIMITED;
 use swarm_api::{ApiClient, ClientRole, ImageAccess, StackPolicy};
 use swarm_reference::ImageRef;
 use swarm_reference::stack_tag::{OPERATOR_TAG, REPOSITORY_TAG};

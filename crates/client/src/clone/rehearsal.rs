@@ -3,8 +3,9 @@
 use std::fmt;
 use std::time::Duration;
 
+use swarm_api::text::duration;
 use swarm_api::time::UnixTime;
-use swarm_api::{CloneSpec, Task, duration, id};
+use swarm_api::{CloneSpec, Task, id};
 use swarm_rpc::{ApplyStackRequest, CloneRequest, ListTasksRequest};
 use tokio::time::{Instant, sleep, timeout};
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use swarm_api::mount::Type;
+use swarm_api::container::mount::Type;
 use swarm_api::{Mount, Service, ServiceSpec, StackSpec};
 use swarm_reference::ImageRef;
 

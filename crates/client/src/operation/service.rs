@@ -21,7 +21,7 @@ impl ServiceUpdate {
     /// Appends the warnings to a one-line message.
     pub fn with_warnings(self, message: String) -> String {
         let mut parts = vec![message];
-        parts.extend(self.warnings.iter().map(|text| swarm_api::warning::with_prefix(text)));
+        parts.extend(self.warnings.iter().map(|text| swarm_api::text::warning::with_prefix(text)));
         parts.join("; ")
     }
 }

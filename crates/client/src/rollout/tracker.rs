@@ -9,11 +9,13 @@ use std::time::Duration;
 
 use swarm_api::object::Stored;
 use swarm_api::rollout_status::State;
-use swarm_api::slot::{self, Slots};
+use swarm_api::service::defaults;
+use swarm_api::service::slot::{self, Slots};
+use swarm_api::text::duration;
 use swarm_api::time::UnixTime;
 use swarm_api::{
     RestartCondition, RolloutStatus, Service, Task, TaskState, UpdateState, Volume,
-    VolumeOperation, VolumePhase, defaults, duration,
+    VolumeOperation, VolumePhase,
 };
 
 use super::progress::{Progress, Slot, Status, WaitTarget};

@@ -4,7 +4,7 @@ mod inspect;
 
 use anyhow::{Context, Result, bail};
 use clap::{Args, Subcommand};
-use swarm_api::sign_in::CALLBACK_PATH;
+use swarm_api::cluster::sign_in::CALLBACK_PATH;
 use swarm_api::{ClientKind, IdentityProvider, SignInRule};
 use swarm_rpc::{ListIdentityProvidersRequest, SetIdentityProviderRequest};
 

@@ -4,7 +4,7 @@ use std::time::SystemTime;
 
 use anyhow::{Context, Result};
 use clap::{Args, Subcommand, ValueEnum};
-use swarm_api::site::VISITOR;
+use swarm_api::ingress::site::VISITOR;
 use swarm_api::{ClientKind, ClientRole};
 use swarm_client::people;
 use swarm_docker_types::display::format_ago;

@@ -4,8 +4,8 @@ use std::env::consts::{ARCH, OS};
 
 use anyhow::Result;
 use clap::Args;
-use swarm_api::constraint::normalize_arch;
-use swarm_api::version;
+use swarm_api::cluster::version;
+use swarm_api::service::constraint::normalize_arch;
 use swarm_client::engine::{Document, Engine};
 use swarm_docker_types::system::Version;
 

@@ -3,7 +3,7 @@
 use anyhow::{Context, Result};
 use clap::Args;
 use swarm_api::CgroupOptions;
-use swarm_api::size::parse_ram;
+use swarm_api::text::size::parse_ram;
 use swarm_docker_types::container::{BlockIo, ThrottleDevice, WeightDevice};
 use swarm_docker_types::non_empty;
 

@@ -4,7 +4,7 @@ use std::io::{self, IsTerminal};
 
 use anyhow::{Result, bail, ensure};
 use clap::Args;
-use swarm_api::signing::MAX_KEY_FILE_SIZE;
+use swarm_api::image::signing::MAX_KEY_FILE_SIZE;
 use swarm_rpc::KeyFile;
 
 use super::terminal;

@@ -9,11 +9,11 @@ use prost_types::Timestamp;
 /// Docker, the duration can be a number of days.
 pub fn parse_since(text: &str, now: SystemTime) -> Result<Timestamp> {
     let days_ago = || {
-        let age = swarm_api::duration::parse_with_days(text).ok()?;
+        let age = swarm_api::text::duration::parse_with_days(text).ok()?;
         Some(swarm_api::time::timestamp(now.checked_sub(age).unwrap_or(SystemTime::UNIX_EPOCH)))
     };
 
-    swarm_api::timestamp::parse(text, now).or_else(days_ago).with_context(|| {
+    swarm_api::text::timestamp::parse(text, now).or_else(days_ago).with_context(|| {
         format!(
             "invalid time \"{text}\": expected an RFC 3339 timestamp (2026-01-02T15:04:05Z) or \
              a duration (10m)"

@@ -7,7 +7,7 @@ use anyhow::Result;
 use hyper::Response;
 use hyper::body::Incoming;
 use parking_lot::Mutex;
-use swarm_api::sanitize::{escape_control, escape_single_line};
+use swarm_api::text::sanitize::{escape_control, escape_single_line};
 use swarm_client::frontend::Frontend;
 use swarm_client::image::ImageError;
 use swarm_client::image::transfer::follow_progress;

@@ -3,7 +3,7 @@
 use anyhow::Result;
 use clap::Args;
 use serde_json::{Map, Value};
-use swarm_api::sanitize::escape_single_line;
+use swarm_api::text::sanitize::escape_single_line;
 
 use crate::output;
 use crate::output::format::OutputFormat;

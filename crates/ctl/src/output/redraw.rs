@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use swarm_api::sanitize::{escape_control, escape_single_line};
+use swarm_api::text::sanitize::{escape_control, escape_single_line};
 
 /// Fallback terminal width in columns.
 const DEFAULT_WIDTH: usize = 80;

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
-use swarm_api::size::format_decimal;
+use swarm_api::text::size::format_decimal;
 use swarm_client::ssh::Destination;
 use swarm_provision::{Event, Facts};
 

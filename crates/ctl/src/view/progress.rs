@@ -30,7 +30,7 @@ pub struct TimeoutFlag {
     /// Maximum time to wait for the tasks to start (0s to wait indefinitely). By default, the wait
     /// times out after 5m without progress. It always fails once the same task has failed three
     /// times, or has found no node or has not answered within the ready timeout
-    #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
+    #[arg(long, value_name = "DURATION", value_parser = swarm_api::text::duration::parse)]
     timeout: Option<Duration>,
 }
 

@@ -4,7 +4,7 @@ use std::time::SystemTime;
 
 use anyhow::Result;
 use clap::Args;
-use swarm_api::size::{format_binary, format_decimal};
+use swarm_api::text::size::{format_binary, format_decimal};
 use swarm_api::time::{to_nanos, unix_nanos};
 use swarm_rpc::{GetUsageRequest, GetUsageResponse, HistorySeries, UsageSample, UsageSeries};
 

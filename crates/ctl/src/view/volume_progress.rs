@@ -1,6 +1,6 @@
 //! Progress lines of volume operations.
 
-use swarm_api::size::format_decimal;
+use swarm_api::text::size::format_decimal;
 use swarm_api::{VolumeOperation, VolumePhase};
 use swarm_client::volume::{activity, finalizing_label, percent_done, retry_reason};
 

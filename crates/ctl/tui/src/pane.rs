@@ -7,7 +7,7 @@ mod tasks;
 
 use std::time::SystemTime;
 
-use swarm_api::size::format_binary;
+use swarm_api::text::size::format_binary;
 use swarm_rpc::UsageSample;
 
 use super::state::State;

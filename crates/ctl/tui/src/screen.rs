@@ -117,7 +117,7 @@ impl Screen<'_> {
             }
         };
 
-        let text = swarm_api::sanitize::escape_single_line(&text);
+        let text = swarm_api::text::sanitize::escape_single_line(&text);
         self.draw_text(area, &text, self.style(highlight));
     }
 
@@ -190,7 +190,8 @@ impl Screen<'_> {
         if !filter.is_empty() {
             details.push(format!("filter \"{filter}\""));
         }
-        let details = swarm_api::sanitize::escape_single_line(&details.join(", ")).into_owned();
+        let details =
+            swarm_api::text::sanitize::escape_single_line(&details.join(", ")).into_owned();
 
         let modifier = if is_focused { Modifier::REVERSED } else { Modifier::BOLD };
         let name = format!(" {} {} ", pane as usize + 1, pane.name());

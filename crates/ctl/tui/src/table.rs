@@ -2,8 +2,8 @@
 
 use std::cmp::Ordering;
 
-use swarm_api::natural_sort::natural_cmp;
-use swarm_api::sanitize::escape_single_line;
+use swarm_api::text::natural_sort::natural_cmp;
+use swarm_api::text::sanitize::escape_single_line;
 
 /// Spacing between columns, in characters.
 pub const COLUMN_GAP: u16 = 1;

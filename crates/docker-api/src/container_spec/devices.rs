@@ -3,7 +3,8 @@
 
 use std::path::PathBuf;
 
-use swarm_api::{GpuRequest, gpu};
+use swarm_api::GpuRequest;
+use swarm_api::container::gpu;
 use swarm_docker_types::container as docker;
 use swarm_engine::cdi;
 

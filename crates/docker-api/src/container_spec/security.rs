@@ -2,7 +2,7 @@
 //!
 //! In Docker: <https://github.com/moby/moby/blob/v28.5.2/daemon/daemon_unix.go>.
 
-use swarm_api::host_access;
+use swarm_api::container::host_access;
 use swarm_docker_types::container::{DeviceMapping, HostConfig};
 use swarm_engine::{
     ContainerSpec, Device, DeviceFile, DeviceRule, RestrictedPaths, Seccomp, TerminalSize,

@@ -8,7 +8,7 @@ use axum::extract::State;
 use axum::http::{HeaderName, header};
 use axum::response::{IntoResponse, Json, Response};
 use swarm_api::NodeRole;
-use swarm_api::constraint::normalize_arch;
+use swarm_api::service::constraint::normalize_arch;
 use swarm_docker_types::system::{Component, PlatformName, Version};
 use swarm_rpc::{InfoRequest, InfoResponse, LocalState};
 

@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use swarm_api::mount::{Type, is_local_driver};
-use swarm_api::{Mount, TaskState, docker_socket};
+use swarm_api::container::docker_socket;
+use swarm_api::container::mount::{Type, is_local_driver};
+use swarm_api::{Mount, TaskState};
 use swarm_template::{Context as TemplateContext, Expander};
 
 use super::finding::Findings;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use swarm_api::constraint::{Constraint, Operator};
+use swarm_api::service::constraint::{Constraint, Operator};
 use swarm_api::{MigratedVolume, TaskState};
 
 use super::finding::Findings;

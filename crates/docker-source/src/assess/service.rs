@@ -1,10 +1,11 @@
 //! Converts the spec of one of Docker's services, and checks that this cluster accepts it.
 
 use serde_json::Value;
+use swarm_api::network::port;
 use swarm_api::service_spec::Mode;
 use swarm_api::{
     DockerTask, MigratedService, Mount, Protocol, RestartCondition, ServiceSpec, TaskState,
-    UpdateState, name, port,
+    UpdateState, name,
 };
 use swarm_docker_types::spec::ServiceSpec as DockerSpec;
 use swarm_docker_types::wire::Mirror;

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_api::MigratedVolume;
-use swarm_api::mount::{SHARING_LABEL, Sharing};
+use swarm_api::container::mount::{SHARING_LABEL, Sharing};
 
 use super::finding::Findings;
 use super::service::Candidate;

@@ -2,12 +2,15 @@
 
 use serde_json::{Map, Value, json};
 use swarm_api::app_armor_options::Mode as AppArmorMode;
-use swarm_api::mount::Type;
+use swarm_api::container::mount::Type;
+use swarm_api::network::port;
 use swarm_api::seccomp_options::Mode as SeccompMode;
+use swarm_api::service::defaults;
 use swarm_api::service_spec::Mode;
+use swarm_api::text::duration;
 use swarm_api::{
     ContainerSpec, EndpointMode, FileTarget, HealthConfig, Mount, PortConfig, Privileges,
-    Resources, ServiceSpec, TaskSpec, UpdateConfig, defaults, duration, port, time,
+    Resources, ServiceSpec, TaskSpec, UpdateConfig, time,
 };
 use swarm_docker_types::spec::{endpoint_mode, failure_action, restart_condition, update_order};
 

@@ -28,7 +28,8 @@ use super::digest::{self, HashingReader};
 use super::entries;
 use super::error::{ImageError, IoContext, Limit, Result};
 use super::json::{MAX_JSON_SIZE, parse_like_go};
-use super::{ImageStore, Inner, Names, Platform};
+use super::names::Names;
+use super::{ImageStore, Inner, Platform};
 use crate::excerpt;
 
 /// Maximum number of files in an archive. Real archives have far fewer.

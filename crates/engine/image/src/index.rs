@@ -12,7 +12,8 @@ use super::manifest::{
     Descriptor, Document, Index, MAX_SEARCHED_DOCUMENTS, ManifestSearch, OCI_INDEX, OCI_MANIFEST,
     Platform,
 };
-use super::{ConfigFile, Image, ImageStore, Inner, Names};
+use super::names::Names;
+use super::{ConfigFile, Image, ImageStore, Inner};
 
 /// Maximum number of images in an index. More than there are platforms.
 pub(super) const MAX_INDEX_ENTRIES: usize = 64;

@@ -39,6 +39,7 @@ mod plugin;
 mod pull;
 mod push;
 mod recovery;
+mod register;
 mod registry;
 mod relay;
 mod remove;
@@ -50,12 +51,12 @@ mod summary;
 mod temp_dir;
 #[cfg(test)]
 mod tests;
+mod transfer;
 mod tree;
 mod unpack;
 mod unpacker;
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
@@ -64,10 +65,7 @@ use std::time::{Duration, SystemTime};
 use futures::stream::{self, StreamExt, TryStreamExt};
 use parking_lot::Mutex;
 use swarm_build_context::ContextCache;
-use swarm_reference::ImageRef;
-use tokio::io::AsyncRead;
 use tokio::task::spawn_blocking;
-use tokio_util::io::SyncIoBridge;
 
 use self::blobs::Blobs;
 use self::build_cache::BuildCache;
@@ -77,8 +75,7 @@ use self::contents::ContentsCache;
 use self::documents::DocumentCache;
 use self::error::IoContext;
 use self::layers::{KeyedLocks, Layers};
-use self::manifest::{Document, Manifest, ManifestSearch};
-use self::names::Names;
+use self::manifest::{Document, Manifest};
 
 pub use self::admission::{Admission, AdmissionOptions, Candidate, PolicyViolation};
 pub use self::archive::{LoadOptions, LoadedImage};
@@ -203,35 +200,6 @@ impl ImageStore {
         self.with_inner(move |inner| inner.load_image(inner.catalog.records().find(&name)?)).await
     }
 
-    /// Adds the tag `new_tag` to an image, removing it from any image that currently has it.
-    pub async fn tag(&self, name: &str, new_tag: &str) -> Result<()> {
-        let reference = ImageRef::parse(new_tag)?;
-        if reference.digest.is_some() {
-            let reason = "a tag cannot contain a digest".to_owned();
-            return Err(ImageError::InvalidReference { reference: new_tag.to_owned(), reason });
-        }
-
-        let name = name.to_owned();
-        self.with_catalog_lock(move |inner| {
-            let before = inner.catalog.records();
-            let mut records = before.as_ref().clone();
-            let index_digest = records.index_digest(&name).cloned();
-            let tag = reference.tagged_name();
-
-            // `Records::add` merges this into the existing record, so its other tags are preserved.
-            let record = ImageRecord { tags: [tag.clone()].into(), ..records.find(&name)?.clone() };
-            records.add(record);
-            if let Some(index_digest) = index_digest {
-                records.lists.insert(tag, index_digest);
-            }
-
-            let orphaned = inner.orphaned_index_blobs(&before, &records);
-            inner.catalog.publish(records)?;
-            inner.remove_unreferenced(&orphaned)
-        })
-        .await
-    }
-
     /// Returns the image's layer directories for overlayfs, top layer first, unpacking missing
     /// layers.
     pub async fn layer_dirs(&self, image: &Image) -> Result<Vec<PathBuf>> {
@@ -273,108 +241,6 @@ impl ImageStore {
         tokio::fs::try_exists(path).await.unwrap_or(false)
     }
 
-    /// Returns whether the blob with this digest is stored on this node.
-    pub async fn has_blob(&self, digest: &str) -> bool {
-        let digest = digest.to_owned();
-        self.with_inner(move |inner| Ok(inner.blobs.has(&digest))).await.unwrap_or(false)
-    }
-
-    /// Opens a blob for transfer to another node. Returns the file and its size in bytes.
-    pub async fn open_blob(&self, digest: &str) -> Result<(fs::File, u64)> {
-        let digest = digest.to_owned();
-        self.with_inner(move |inner| inner.blobs.open_blob(&digest)).await
-    }
-
-    /// Stores a blob. Fails if its digest is not `expected_digest`.
-    pub async fn put_blob(
-        &self,
-        expected_digest: &str,
-        reader: impl AsyncRead + Send + Unpin + 'static,
-    ) -> Result<()> {
-        self.put_layer(expected_digest, reader, &LayerStream::default()).await
-    }
-
-    /// Like [`Self::put_blob`], and passes the content to the thread of `stream` as it arrives.
-    pub async fn put_layer(
-        &self,
-        expected_digest: &str,
-        reader: impl AsyncRead + Send + Unpin + 'static,
-        stream: &LayerStream,
-    ) -> Result<()> {
-        let expected_digest = expected_digest.to_owned();
-        let reader = SyncIoBridge::new(reader);
-        let growing = stream.file.clone();
-        self.with_inner(move |inner| inner.blobs.put(&expected_digest, reader, &growing)).await
-    }
-
-    /// Returns the digests and sizes in bytes of the documents below a stored manifest or index,
-    /// down to the config of this platform's image. The list ends with the first one that is not
-    /// stored, so the caller must repeat the call until none is missing.
-    pub async fn required_documents(&self, digest: &str) -> Result<Vec<(String, u64)>> {
-        let digest = digest.to_owned();
-        self.with_inner(move |inner| inner.required_documents(&digest)).await
-    }
-
-    /// Returns the layers of the image with this manifest or index, lowest first. Needs only its
-    /// [documents](Self::required_documents) to be stored.
-    pub async fn required_layers(&self, digest: &str) -> Result<Vec<Layer>> {
-        let digest = digest.to_owned();
-        self.with_inner(move |inner| {
-            let manifest = inner.documents_below(&digest)?.pop();
-            let digest = manifest.map_or(digest, |entry| entry.digest);
-            Ok(inner.load_image(&ImageRecord { digest, ..ImageRecord::default() })?.layers)
-        })
-        .await
-    }
-
-    /// Registers an image after its blobs were stored individually. `digest` identifies its
-    /// manifest or index. Fails if a blob is missing or if `name` pins a different digest. With a
-    /// restriction, the caller must have received every blob that is not in [`Self::stack_blobs`].
-    pub async fn commit(
-        &self,
-        name: &str,
-        digest: &str,
-        restriction: Option<&Restriction>,
-    ) -> Result<Image> {
-        let reference = ImageRef::parse(name)?;
-        let names = Names::from_reference(&reference, digest).with_restriction(restriction);
-
-        let digest = digest.to_owned();
-        let requested = names.clone();
-        let image = self
-            .with_inner(move |inner| inner.verify_received(&reference, &digest, &requested))
-            .await?;
-
-        self.verify_layers(&image, restriction).await?;
-        self.with_catalog_lock(move |inner| inner.register_image(&image.digest, &names)).await
-    }
-
-    /// Unpacks a stored image and then tags it. An image that fails to unpack is removed and does
-    /// not take over any existing tag.
-    async fn unpack_and_tag(&self, image: &Image, names: Names) -> Result<Image> {
-        // Lease the layers because no record references them yet.
-        let lease = self.create_lease();
-        lease.add(&image.layers);
-        let unpacked = self.layer_dirs(image).await;
-
-        let digest = image.digest.clone();
-        let id = image.id.clone();
-        self.with_catalog_lock(move |inner| {
-            drop(lease);
-            let Err(error) = unpacked else { return inner.register_image(&digest, &names) };
-
-            // Clean up, unless the catalog already had the image before this attempt.
-            let records = inner.catalog.records();
-            if !records.images.iter().any(|existing| existing.digest == digest) {
-                let record =
-                    ImageRecord { digest, id, digests: names.digests, ..ImageRecord::default() };
-                inner.remove_content(&[record], &records)?;
-            }
-            Err(error)
-        })
-        .await
-    }
-
     /// Runs `f` on the blocking thread pool.
     async fn with_inner<T: Send + 'static>(
         &self,
@@ -408,64 +274,6 @@ impl Inner {
         }
     }
 
-    /// Returns the documents that lead from the index `digest` to the manifest for this platform,
-    /// which is last. The list ends early with a document that is not stored, and is empty if
-    /// `digest` is a manifest.
-    fn documents_below(&self, digest: &str) -> Result<Vec<Descriptor>> {
-        let host = Platform::host();
-        let mut search = ManifestSearch::new(digest, &host);
-        let mut documents = Vec::new();
-
-        let mut current = digest.to_owned();
-        while let Document::Index(index) = Document::parse(&self.blobs.read_json(&current)?)? {
-            let entry = search.next_entry(&index)?;
-            current.clone_from(&entry.digest);
-            documents.push(entry);
-            if !self.blobs.has(&current) {
-                break;
-            }
-        }
-        Ok(documents)
-    }
-
-    fn required_documents(&self, digest: &str) -> Result<Vec<(String, u64)>> {
-        let mut needed = self.documents_below(digest)?;
-        let last = needed.last().map_or(digest, |entry| &entry.digest);
-
-        if self.blobs.has(last) {
-            let manifest = self.read_manifest(last)?;
-            needed.push(manifest.config);
-        }
-        Ok(needed.into_iter().map(|blob| (blob.digest, blob.size)).collect())
-    }
-
-    /// Returns the image with this manifest or index. Fails if it is incomplete or does not match
-    /// the reference.
-    fn verify_received(&self, reference: &ImageRef, digest: &str, names: &Names) -> Result<Image> {
-        digest::hex_part(digest)?;
-
-        if !self.blobs.has(digest) {
-            return Err(ImageError::MissingBlob {
-                image: names.display_name(),
-                digest: digest.to_owned(),
-            });
-        }
-
-        let documents = self.documents_below(digest)?;
-        let manifest = documents.last().map_or(digest, |entry| &entry.digest);
-        if let Some(pinned) = reference.digest.as_deref()
-            && pinned != digest
-        {
-            blobs::verify_digest(
-                &format!("the manifest of {}", reference.familiar()),
-                pinned,
-                manifest,
-            )?;
-        }
-
-        self.verify_complete(manifest, names)
-    }
-
     fn load_image(&self, record: &ImageRecord) -> Result<Image> {
         let manifest = self.read_manifest(&record.digest)?;
         let config = ConfigFile::parse(&self.blobs.read_json(&manifest.config.digest)?)?;
@@ -474,65 +282,6 @@ impl Inner {
         image.repo_tags = record.tags.iter().cloned().collect();
         image.repo_digests = record.digests.iter().cloned().collect();
         Ok(image)
-    }
-
-    /// Returns the image with this manifest. Fails if a blob is missing or its size differs from
-    /// the manifest. `names` is used in error messages.
-    fn verify_complete(&self, digest: &str, names: &Names) -> Result<Image> {
-        let missing = |digest: &str| ImageError::MissingBlob {
-            image: names.display_name(),
-            digest: digest.to_owned(),
-        };
-        if !self.blobs.has(digest) {
-            return Err(missing(digest));
-        }
-
-        let manifest = self.read_manifest(digest)?;
-        if let Some(blob) = self.blobs.find_missing(&manifest) {
-            return Err(missing(blob));
-        }
-        if let Some(blob) = self.blobs.find_size_mismatch(&manifest) {
-            let message = format!(
-                "size of blob {} does not match the {} bytes declared in the manifest",
-                blob.digest, blob.size
-            );
-            return Err(ImageError::Invalid(message));
-        }
-
-        self.load_image(&ImageRecord {
-            digest: digest.to_owned(),
-            id: manifest.config.digest,
-            ..ImageRecord::default()
-        })
-    }
-
-    /// Adds an image to the catalog. Fails if a blob is missing. The caller must hold
-    /// `catalog_lock`.
-    fn register_image(&self, digest: &str, names: &Names) -> Result<Image> {
-        let id = self.verify_complete(digest, names)?.id;
-
-        let before = self.catalog.records();
-        let mut records = before.as_ref().clone();
-        let record = ImageRecord {
-            digest: digest.to_owned(),
-            id,
-            tags: names.tags.clone(),
-            digests: names.digests.clone(),
-            stacks: names.stack.iter().cloned().collect(),
-            pulled_from: names.pulled_from.iter().cloned().collect(),
-            ..ImageRecord::default()
-        };
-
-        let tags = record.tags.clone();
-        let stored = records.add(record).clone();
-        if let Some(list) = &names.index_digest {
-            records.lists.extend(tags.into_iter().map(|tag| (tag, list.clone())));
-        }
-
-        let orphaned = self.orphaned_index_blobs(&before, &records);
-        self.catalog.publish(records)?;
-        self.remove_unreferenced(&orphaned)?;
-        self.load_image(&stored)
     }
 }
 

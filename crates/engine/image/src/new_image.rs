@@ -10,7 +10,8 @@ use super::archive::store_manifest;
 use super::config::{ConfigFile, ImageConfig};
 use super::error::{ImageError, Result};
 use super::manifest::{Descriptor, Image, Manifest, OCI_CONFIG, Platform};
-use super::{ImageStore, Inner, Names};
+use super::names::Names;
+use super::{ImageStore, Inner};
 
 /// Metadata for a new image.
 #[derive(Clone, Debug, Default)]

@@ -23,9 +23,10 @@ use self::download::Download;
 use super::error::{ImageError, Result};
 use super::growing_file::GrowingFile;
 use super::manifest::{Descriptor, Document, Manifest, ManifestSearch, Platform};
+use super::names::Names;
 use super::registry::{self, Registry, RegistryAuth};
 use super::unpacker::{MAX_CONCURRENT_LAYERS, Unpacker};
-use super::{Image, ImageStore, LayerLease, Names, Restriction, blobs, digest};
+use super::{Image, ImageStore, LayerLease, Restriction, blobs, digest};
 
 /// Interval for checking whether a blob being downloaded has arrived from another source.
 const BLOB_POLL_INTERVAL: Duration = Duration::from_secs(2);

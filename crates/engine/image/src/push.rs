@@ -6,8 +6,9 @@ use swarm_reference::ImageRef;
 
 use super::error::{ImageError, Result};
 use super::manifest::{Descriptor, Document, Manifest, OCI_INDEX, OCI_MANIFEST};
+use super::names::Names;
 use super::registry::{Registry, RegistryAuth, retry};
-use super::{ImageStore, Names, digest};
+use super::{ImageStore, digest};
 use crate::excerpt;
 
 /// Maximum number of concurrent layer uploads. Matches Docker.

@@ -20,7 +20,8 @@ use crate::state::Record;
 use crate::wire::Request;
 use crate::{ContainerState, EngineError, ExitStatus, Phase, cgroup};
 
-/// Default grace period for stopping a container.
+/// Default grace period for stopping a standalone container. Managers write that of a service into
+/// its spec, from `swarm_api::service::defaults`.
 pub const DEFAULT_STOP_GRACE_PERIOD: Duration = Duration::from_secs(10);
 /// Time for a killed container to exit before its processes are considered stuck in the kernel.
 const KILL_TIMEOUT: Duration = Duration::from_secs(30);

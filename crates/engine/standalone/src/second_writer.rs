@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use swarm_api::mount::SHARING_LABEL;
+use swarm_api::container::mount::SHARING_LABEL;
 use swarm_engine::spec::MountKind;
 use swarm_engine::{ContainerState, Owner};
 use swarm_spec::volume::accept::{self, Danger, EffectName};

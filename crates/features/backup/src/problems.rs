@@ -1,8 +1,9 @@
 //! Problems of volume backups and of the uploads of cluster snapshots.
 
 use swarm_api::object::Stored;
+use swarm_api::text::duration;
 use swarm_api::time::UnixTime;
-use swarm_api::{BackupTarget, Volume, VolumeOperationKind, duration};
+use swarm_api::{BackupTarget, Volume, VolumeOperationKind};
 use swarm_control::volume::health::{self, Health};
 use swarm_control::volume::problems::VOLUME_UNAVAILABLE;
 use swarm_problem::{Check, Kind, Object, Report, Severity};

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
-use swarm_api::snapshots::upload_id;
+use swarm_api::stack::snapshots::upload_id;
 use swarm_control::context::{ControlContext, stored_cluster};
 use swarm_control::operator;
 use swarm_control::operator::ownership::stack_name;

@@ -3,8 +3,8 @@
 
 use swarm_access::error::ApiError;
 use swarm_api::ServiceSpec;
-use swarm_api::mount::Type;
-use swarm_api::policy::PermissionKind;
+use swarm_api::container::mount::Type;
+use swarm_api::stack::policy::PermissionKind;
 use swarm_rpc::TemplateNeed;
 use swarm_spec::permission::{Need, restricted_network_setting, service_needs};
 use swarm_stack_source::ConvertedStack;

@@ -1,7 +1,7 @@
 //! Lists and searches templates. The texts of a catalog are shortened, and only web links are kept.
 
 use swarm_access::error::ApiError;
-use swarm_api::sanitize::{escape_single_line, truncate_middle};
+use swarm_api::text::sanitize::{escape_single_line, truncate_middle};
 use swarm_blueprint::Metadata;
 use swarm_control::ControlContext;
 use swarm_rpc::{

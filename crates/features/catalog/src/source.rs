@@ -2,7 +2,7 @@
 
 use swarm_access::error::ApiError;
 use swarm_api::ApiClient;
-use swarm_api::gitops::url::Scheme;
+use swarm_api::stack::gitops::url::Scheme;
 use swarm_control::operator::restricted_client;
 use swarm_rpc::CatalogSource;
 use swarm_stack_source::{ErrorKind, Repository, SourceError};

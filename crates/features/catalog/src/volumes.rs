@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use swarm_access::error::ApiError;
-use swarm_api::mount::Type;
+use swarm_api::container::mount::Type;
 use swarm_api::{Service, StackSpec, Volume};
 use swarm_control::operator::ownership::{named_volumes, stack_name};
 use swarm_raft_store::View;

@@ -1,7 +1,8 @@
 //! Handlers for stacks that follow a Git repository.
 
 use swarm_access::error::ApiError;
-use swarm_api::gitops::url::Scheme;
+use swarm_api::image::signing;
+use swarm_api::stack::gitops::url::Scheme;
 use swarm_control::stack::follow::{advance, check_attempt, find, is_controller};
 use swarm_control::stack::sync_status::Transition;
 use swarm_control::stack::{revision, variables};

@@ -1,6 +1,7 @@
 //! Decides what a poll does with the commit that it found. Pure.
 
-use swarm_api::{StackFollow, SyncState, sanitize};
+use swarm_api::text::sanitize;
+use swarm_api::{StackFollow, SyncState};
 
 /// The step after resolving the ref.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,7 +1,7 @@
 //! Problems of stacks that follow a Git repository.
 
-use swarm_api::gitops::short_commit;
 use swarm_api::object::Stored;
+use swarm_api::stack::gitops::short_commit;
 use swarm_api::time::UnixTime;
 use swarm_api::{FollowStatus, Stack, SyncState};
 use swarm_control::stack::drift::has_drifted;

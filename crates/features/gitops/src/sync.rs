@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_api::image::trust::ViolationReason;
 use swarm_api::time::UnixTime;
-use swarm_api::trust::ViolationReason;
 use swarm_api::{Service, UpdateState};
 use swarm_client::build::BuildRestriction;
 use swarm_client::clone::{self, CloneError};
@@ -46,7 +46,10 @@ enum Failure {
     BuildWithoutSpace(DeployError),
     #[error(transparent)]
     RegistryAuth(#[from] InvalidRegistryAuth),
-    #[error("the builds did not finish within {}", swarm_api::duration::format(BUILD_TIMEOUT))]
+    #[error(
+        "the builds did not finish within {}",
+        swarm_api::text::duration::format(BUILD_TIMEOUT)
+    )]
     BuildTimeout,
     /// The reason is also in the daemon's log, so it has no output of the tasks.
     #[error("the commit was not deployed, because its rehearsal failed: {0}")]

@@ -18,7 +18,7 @@ use axum::routing::post;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use swarm_api::gitops::WEBHOOK_PATH;
+use swarm_api::stack::gitops::WEBHOOK_PATH;
 use swarm_api::{ApiClient, Secret, Stack};
 use swarm_client::call;
 use swarm_raft_store::View;

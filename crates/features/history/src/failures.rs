@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use swarm_api::id::Id;
+use swarm_api::text::sanitize;
 use swarm_api::time::UnixTime;
-use swarm_api::{DeployOutcome, Node, Service, Stack, Task, TaskState, sanitize};
+use swarm_api::{DeployOutcome, Node, Service, Stack, Task, TaskState};
 use swarm_raft_store::{Action, Change, Commit, View};
 use swarm_rpc::TaskFailure;
 

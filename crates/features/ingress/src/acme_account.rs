@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use swarm_access::error::ApiError;
 use swarm_acme::{Client, ExternalAccount, Registration};
-use swarm_api::certificate::is_in_domain;
+use swarm_api::ingress::certificate::is_in_domain;
 use swarm_control::context::{ControlContext, stored_cluster};
 use swarm_raft_store::Transaction;
 use swarm_rpc::prelude::*;
@@ -145,7 +145,7 @@ fn validate(
     if !account.email.is_empty() && !is_single_email_address(&account.email) {
         return Err(invalid("invalid email address: expected one address, such as a@example.com"));
     }
-    if !swarm_api::log_export::is_optional_ca_bundle(&account.ca_pem) {
+    if !swarm_api::cluster::log_export::is_optional_ca_bundle(&account.ca_pem) {
         return Err(invalid("the ACME CA bundle must have PEM certificates and no private key"));
     }
     let challenge = AcmeChallenge::try_from(account.challenge);
@@ -187,6 +187,8 @@ fn check_size(account: &AcmeAccount) -> Result<(), ApiError> {
 
 #[cfg(test)]
 mod tests {
+    use swarm_api::ingress::certificate;
+
     use super::*;
 
     #[test]

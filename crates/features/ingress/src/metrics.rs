@@ -1,7 +1,7 @@
 //! Metrics of certificates and canary releases.
 
-use swarm_api::canary::traffic_split;
 use swarm_api::object::Stored;
+use swarm_api::service::canary::traffic_split;
 use swarm_api::time::UnixTime;
 use swarm_api::{Certificate, Service};
 use swarm_control::metrics::{MAX_SERVICES, exported};

@@ -8,8 +8,8 @@ mod references;
 pub(crate) mod sites;
 
 use swarm_access::error::ApiError;
+use swarm_api::ingress::route::effective_routes;
 use swarm_api::object::Stored;
-use swarm_api::route::effective_routes;
 use swarm_api::stack::stack_of;
 use swarm_api::{ApiClient, Cluster, HttpSettings, Network, Service};
 use swarm_control::operator::ownership::stack_name;

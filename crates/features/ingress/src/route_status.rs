@@ -6,14 +6,15 @@ use std::cell::OnceCell;
 use std::collections::BTreeSet;
 
 use swarm_access::error::ApiError;
+use swarm_api::ingress::certificate;
+use swarm_api::ingress::route::effective_routes;
 use swarm_api::object::Stored;
-use swarm_api::readiness::ContainerPort::Tcp;
-use swarm_api::route::effective_routes;
+use swarm_api::service::readiness::ContainerPort::Tcp;
+use swarm_api::text::warning::{self, Code, Warning};
 use swarm_api::time::UnixTime;
-use swarm_api::warning::{self, Code, Warning};
 use swarm_api::{
     Certificate, Cluster, HttpBackend, HttpRoute, Node, RouteEndpoint, RouteState, RouteStatus,
-    Service, Task, certificate,
+    Service, Task,
 };
 use swarm_control::context::ControlContext;
 use swarm_control::operator::ownership::stack_name;

@@ -2,7 +2,7 @@
 
 use swarm_access::error::ApiError;
 use swarm_api::Service;
-use swarm_api::warning::Warning;
+use swarm_api::text::warning::Warning;
 use swarm_control::ControlContext;
 use swarm_control::write::{Locate, WriteCheck};
 use swarm_raft_store::{Transaction, View};

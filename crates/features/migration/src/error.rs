@@ -1,7 +1,7 @@
 //! The ways in which a step of a move can end without having finished.
 
 use swarm_access::error::{ApiError, PeerCallError};
-use swarm_api::sanitize;
+use swarm_api::text::sanitize;
 use swarm_docker_source::DockerError;
 use tonic::Code;
 

@@ -6,12 +6,13 @@ use std::time::Duration;
 use serde_json::Value;
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
+use swarm_api::service::readiness;
 use swarm_api::service_spec::Mode;
 use swarm_api::time::to_proto;
 use swarm_api::{
     Annotations, ContainerSpec, EndpointMode, EndpointSpec, GlobalMode, HealthConfig,
     MigrationStep, Network, NetworkAttachmentConfig, Node, Placement, ReplicatedMode, Service,
-    ServiceSpec, StackMigration, TaskSpec, TaskState, readiness,
+    ServiceSpec, StackMigration, TaskSpec, TaskState,
 };
 use swarm_control::ControlContext;
 use swarm_docker_source::{Assessment, SharedNetwork, SourceService};

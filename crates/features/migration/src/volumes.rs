@@ -4,9 +4,8 @@ use std::collections::BTreeSet;
 
 use futures::future::join_all;
 use swarm_access::error::call_peer;
-use swarm_api::{
-    DockerTask, MigratedService, MigratedVolume, ServiceSpec, StackMigration, Volume, mount,
-};
+use swarm_api::container::mount;
+use swarm_api::{DockerTask, MigratedService, MigratedVolume, ServiceSpec, StackMigration, Volume};
 use swarm_docker_source::SourceTask;
 use swarm_raft_store::View;
 use swarm_rpc::copy_volume_response::State;

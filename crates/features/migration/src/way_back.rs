@@ -1,8 +1,8 @@
 //! Checks that Docker can run a stack again, before an undo stops anything here.
 
 use serde_json::Value;
-use swarm_api::constraint::Constraint;
 use swarm_api::object::Stored;
+use swarm_api::service::constraint::Constraint;
 use swarm_api::{
     MigratedService, MigratedVolume, NodeAvailability, PortConfig, Service, ServiceSpec,
     StackMigration, TaskState, Volume,

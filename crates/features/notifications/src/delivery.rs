@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_api::id::Id;
+use swarm_api::text::sanitize;
 use swarm_api::time::UnixTime;
-use swarm_api::{EventType, Notification, NotificationFormat, NotificationTarget, sanitize};
+use swarm_api::{EventType, Notification, NotificationFormat, NotificationTarget};
 use swarm_controller::changes::affects;
 use swarm_controller::clock::Clock;
 use swarm_controller::{Controller, JobError, Jobs, Next};

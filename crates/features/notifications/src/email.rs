@@ -11,7 +11,7 @@ use lettre::transport::smtp::client::{Certificate, Tls, TlsParameters};
 use lettre::transport::smtp::extension::ClientId;
 use lettre::transport::smtp::{self, SUBMISSION_PORT, SUBMISSIONS_PORT};
 use lettre::{AsyncSmtpTransport, AsyncTransport, Message, Tokio1Executor};
-use swarm_api::sanitize::truncate_middle;
+use swarm_api::text::sanitize::truncate_middle;
 use swarm_api::{EmailSettings, Notification, WebhookEndpoint};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;

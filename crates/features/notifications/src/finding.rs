@@ -6,7 +6,7 @@
 use aws_lc_rs::digest::{SHA256, digest};
 use swarm_api::id::Id;
 use swarm_api::object::Stored;
-use swarm_api::sanitize::truncate_middle;
+use swarm_api::text::sanitize::truncate_middle;
 use swarm_api::{EventType, Incident, Node, Notification, REDACTED, Service, Task, TaskState};
 use swarm_problem::{Problem, Severity};
 use swarm_raft_store::View;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use aws_lc_rs::hmac;
 use serde_json::{Value, json};
-use swarm_api::sanitize::truncate_middle;
+use swarm_api::text::sanitize::truncate_middle;
 use swarm_api::{Notification, NotificationFormat, WebhookEndpoint};
 use swarm_docker_types::time::rfc3339;
 use swarm_http_client::header::CONTENT_TYPE;

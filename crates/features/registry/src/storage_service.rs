@@ -6,8 +6,9 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use swarm_agent::session_state::SessionState;
-use swarm_api::registry_content::{MAX_STORAGE_MESSAGE_SIZE, STORAGE_PATH};
-use swarm_api::{RegistryGarbage, TASK_LABEL, sanitize};
+use swarm_api::image::registry_content::{MAX_STORAGE_MESSAGE_SIZE, STORAGE_PATH};
+use swarm_api::text::sanitize;
+use swarm_api::{RegistryGarbage, TASK_LABEL};
 use swarm_controller::clock::Clock;
 use swarm_engine::{ContainerState, Engine};
 use swarm_registry_storage::{Storage, StorageError, Untagged};

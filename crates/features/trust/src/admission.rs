@@ -14,8 +14,9 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use swarm_api::trust::{Evaluator, Violation};
-use swarm_api::{ImageEvidence, ScanVerdict, Service, TrustMode, TrustPolicy, TrustRule, sanitize};
+use swarm_api::image::trust::{Evaluator, Violation};
+use swarm_api::text::sanitize;
+use swarm_api::{ImageEvidence, ScanVerdict, Service, TrustMode, TrustPolicy, TrustRule};
 use tokio::time::timeout;
 
 pub(crate) use review::Review;

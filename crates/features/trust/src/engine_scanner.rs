@@ -6,7 +6,7 @@ use std::path::Path;
 use futures::future::BoxFuture;
 use swarm_agent::images::fetch::Fetcher;
 use swarm_agent::images::fetch::export::ExportedImage;
-use swarm_api::sanitize::error_message;
+use swarm_api::text::sanitize::error_message;
 use swarm_api::{ScanDatabase, ScanReport, ScannerConfig, ScannerFile, ScannerTool};
 use swarm_control::image_query::ImageQuery;
 use swarm_engine::Engine;

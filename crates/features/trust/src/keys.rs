@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use swarm_access::error::ApiError;
-use swarm_api::signing::{MAX_KEY_FILE_SIZE, MAX_KEYS, find_key, signing_keys};
+use swarm_api::image::signing::{MAX_KEY_FILE_SIZE, MAX_KEYS, find_key, signing_keys};
 use swarm_control::context::{ControlContext, stored_cluster};
 use swarm_raft_store::View;
 use swarm_rpc::prelude::*;

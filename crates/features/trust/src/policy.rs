@@ -9,7 +9,8 @@ mod validate;
 use std::sync::Arc;
 
 use swarm_access::error::ApiError;
-use swarm_api::trust::normalize_prefix;
+use swarm_api::image::signing;
+use swarm_api::image::trust::normalize_prefix;
 use swarm_control::context::{ControlContext, stored_cluster};
 use swarm_rpc::prelude::*;
 

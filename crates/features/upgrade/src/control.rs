@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use swarm_access::error::{ApiError, call_peer};
+use swarm_api::cluster::version::MinorVersion;
 use swarm_api::id::Id;
-use swarm_api::version::MinorVersion;
 use swarm_api::{ClusterUpgrade, Node, NodeRole, UpgradeState};
 use swarm_control::context::stored_cluster;
 use swarm_control::{ControlContext, cluster_version};

@@ -9,10 +9,10 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use swarm_api::cluster::version::{InvalidVersion, MinorVersion, VersionError};
 use swarm_api::id::IdBuf;
 use swarm_api::object::Stored;
 use swarm_api::time::UnixTime;
-use swarm_api::version::{InvalidVersion, MinorVersion, VersionError};
 use swarm_api::{
     Cluster, ClusterReboot, ClusterUpgrade, ManagerStatus, Node, NodeInstall, NodeRole,
     Reachability, UpgradeState, Volume, VolumeOperationKind, VolumePhase,

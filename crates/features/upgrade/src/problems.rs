@@ -1,8 +1,8 @@
 //! Reports an upgrade, a rollback or a reboot that has stopped, and an upgrade that was not finalized.
 
 use swarm_api::UpgradeState;
+use swarm_api::cluster::version::MinorVersion;
 use swarm_api::time::UnixTime;
-use swarm_api::version::MinorVersion;
 use swarm_control::cluster_version::check_finalize;
 use swarm_problem::{Check, Kind, Object, Report, Severity};
 use swarm_raft_store::View;

@@ -8,7 +8,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use swarm_api::{AuditBatch, AuditEvent, id, sanitize};
+use swarm_api::text::sanitize;
+use swarm_api::{AuditBatch, AuditEvent, id};
 use swarm_raft_store::{Store, StoreError, Transaction};
 use swarm_rpc::audit::{OUTCOME_DONE, OUTCOME_UNKNOWN};
 use tokio::sync::Notify;

@@ -6,9 +6,10 @@
 //! forwarded requests, by the proxy. Object-level authorization for operators is handled in
 //! `control`.
 
+use swarm_api::cluster::version::MinorVersion;
 use swarm_api::id::{Id, IdBuf};
-use swarm_api::version::MinorVersion;
-use swarm_api::{ApiClient, Node, NodeRole, Stack, gitops};
+use swarm_api::stack::gitops;
+use swarm_api::{ApiClient, Node, NodeRole, Stack};
 use swarm_ca::Caller;
 use swarm_raft_store::{Store, View};
 use tonic::body::Body;

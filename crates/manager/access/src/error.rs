@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use swarm_api::sanitize;
-use swarm_api::signing::KeyError;
-use swarm_api::trust::Violation;
+use swarm_api::image::signing::KeyError;
+use swarm_api::image::trust::Violation;
+use swarm_api::text::sanitize;
 use swarm_ca::CaError;
 use swarm_controller::JobError;
 use swarm_raft_store::{ResolveError, StoreError};
@@ -240,7 +240,7 @@ pub async fn call_peer<T>(
 /// failure.
 pub fn status_cause(status: &tonic::Status) -> String {
     match std::error::Error::source(status) {
-        Some(error) => swarm_api::cause::root_cause(error),
+        Some(error) => swarm_api::text::cause::root_cause(error),
         None => status.message().to_owned(),
     }
 }

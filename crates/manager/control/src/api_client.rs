@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use swarm_access::error::ApiError;
 use swarm_api::id::Id;
+use swarm_api::text::duration;
 use swarm_api::time::{UnixTime, timestamp, to_std};
 use swarm_ca::pem_digest;
 use swarm_identity::ca::{Signer, issuing_digest, trusted_roots};

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use swarm_access::error::ApiError;
+use swarm_api::text::duration;
 use swarm_api::time::to_std;
 use swarm_ca::{JoinToken, Root};
 use swarm_identity::tunnel_secret;

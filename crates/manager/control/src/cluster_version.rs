@@ -6,7 +6,7 @@
 
 use swarm_access::error::ApiError;
 use swarm_api::Node;
-use swarm_api::version::MinorVersion;
+use swarm_api::cluster::version::MinorVersion;
 use swarm_raft_store::{Transaction, View};
 
 use crate::context::stored_cluster;

@@ -72,7 +72,7 @@ impl diagnostics_server::Diagnostics for DiagnosticsService {
     ) -> Result<Response<ListFlowsResponse>, Status> {
         let duration = to_std_or(request.get_ref().duration.as_ref(), Duration::ZERO);
         if duration > MAX_RECORDING_TIME {
-            let limit = swarm_api::duration::format(MAX_RECORDING_TIME);
+            let limit = swarm_api::text::duration::format(MAX_RECORDING_TIME);
             let message = format!("invalid duration: flows can be recorded for at most {limit}");
             return Err(ApiError::Invalid(message).into());
         }

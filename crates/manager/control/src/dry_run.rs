@@ -116,7 +116,7 @@ pub async fn simulate(
         let changed = simulated.store.view();
         warnings.extend(trust_warnings(&changed, &affected));
         let effects = describe::warnings(&before, &changed, context.clock.now());
-        warnings.extend(swarm_api::warning::lines(&effects));
+        warnings.extend(swarm_api::text::warning::lines(&effects));
     }
     if request.validate_only {
         return Ok(SimulateChangeResponse { stack, warnings, ..Default::default() });

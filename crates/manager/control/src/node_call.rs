@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use swarm_access::error::status_cause;
 use swarm_api::Node;
-use swarm_api::sanitize::escape_single_line;
+use swarm_api::text::sanitize::escape_single_line;
 use swarm_ca::{CaError, Credentials};
 use swarm_rpc::peer_client::PeerClient;
 use tokio::time::{Instant, timeout_at};

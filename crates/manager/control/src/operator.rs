@@ -11,6 +11,7 @@ use std::cell::OnceCell;
 
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
+use swarm_api::stack::gitops;
 use swarm_api::*;
 use swarm_raft_store::{Transaction, View};
 use swarm_spec::permission;

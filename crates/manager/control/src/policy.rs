@@ -26,7 +26,7 @@ use std::sync::LazyLock;
 
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
-use swarm_api::policy::{Permission, PermissionKind, grant_command};
+use swarm_api::stack::policy::{Permission, PermissionKind, grant_command};
 use swarm_api::stack::stack_of;
 use swarm_api::{
     ApiClient, Cluster, Network, PolicyTransition, Secret, Service, Stack, StackPolicy, Task,
@@ -321,7 +321,9 @@ fn is_debug_session(service: &Service) -> bool {
     let Some(access) = &container.host_access else { return false };
     let joins_own_stack = access.pid_service == access.network_service
         && swarm_api::stack::strip_prefix(&access.pid_service, stack_of(service)).is_some();
-    if !joins_own_stack || !container.labels.contains_key(swarm_api::one_off::DEBUGGED_TASK_LABEL) {
+    if !joins_own_stack
+        || !container.labels.contains_key(swarm_api::service::one_off::DEBUGGED_TASK_LABEL)
+    {
         return false;
     }
 

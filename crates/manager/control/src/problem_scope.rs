@@ -56,7 +56,7 @@ impl<'v> ProblemScope<'v> {
         }
 
         self.services.iter().any(|service| {
-            let routes = swarm_api::route::effective_routes(service);
+            let routes = swarm_api::ingress::route::effective_routes(service);
             match object.kind.as_str() {
                 "service" => object.name == service.name(),
                 "volume" => find_mount(service, &object.name).is_some(),

@@ -3,7 +3,7 @@
 
 use swarm_access::error::ApiError;
 use swarm_api::id::Id;
-use swarm_api::route::effective_routes;
+use swarm_api::ingress::route::effective_routes;
 use swarm_api::{Annotations, Config, HttpRoute, Secret, Service, Version, limits, name};
 use swarm_raft_store::{Transaction, View};
 use swarm_template as template;

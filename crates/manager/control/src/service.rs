@@ -1,23 +1,22 @@
 //! Service handlers: create, update, roll back and remove. The orchestrator manages the tasks.
 
-use std::collections::BTreeSet;
-
 use swarm_access::error::ApiError;
 use swarm_api::id::IdBuf;
-use swarm_api::object::Stored;
+use swarm_api::text::warning;
 use swarm_api::time::UnixTime;
-use swarm_orchestrator::{job, revision};
+use swarm_orchestrator::revision;
 use swarm_raft_store::{Transaction, View};
 use swarm_rpc::prelude::*;
 
 use self::image_access::SpecSource;
+pub use self::read::{get, list};
+use self::rollback::roll_back;
+use self::transition::{apply_spec, start_job_run};
 use crate::context::{ControlContext, stored_cluster};
 use crate::operator::{check_readable, restricted_client};
-use crate::page::Page;
 use crate::policy::spec::{impose_policy, only_scales_or_restarts};
-use crate::stack::replaced::Successors;
-use crate::status::{outcome, task_counts};
-use crate::{filter, redact};
+use crate::redact;
+use crate::status::outcome;
 
 pub(crate) mod addresses;
 mod admission;
@@ -35,19 +34,17 @@ pub mod one_off;
 pub mod ports;
 pub mod problems;
 pub(crate) mod protection;
+mod read;
 pub mod remedy;
 mod resolve;
-mod rollback_target;
+mod rollback;
 mod rpc;
 mod secret_variables;
 pub mod symptoms;
 pub mod task_checks;
+mod transition;
 mod validate;
 pub(crate) mod warnings;
-
-/// Number of tasks above which `get` omits the outcome. Computing it reads all of them, and most
-/// callers need only the spec.
-const MAX_TASKS_FOR_OUTCOME: u64 = 10_000;
 
 /// Creates one service; see [`batch_update`].
 pub async fn create(
@@ -203,101 +200,6 @@ fn create_one(
 
     check_service(context, tx.view(), &mut service)?;
     Ok(tx.create(service)?)
-}
-
-/// Lists the matching services with their task counts and, on request, their statuses.
-pub async fn list(
-    context: &ControlContext,
-    request: ListServicesRequest,
-) -> Result<ListServicesResponse, ApiError> {
-    let filter = filter::compile(request.filters.as_ref())?;
-    let modes: BTreeSet<&str> = request.modes.iter().map(String::as_str).collect();
-    let page = Page::start(context, request.cursor.as_deref()).await?;
-    let view = page.view();
-
-    // A deployment lists the services of its stack, and must not read those of all others.
-    let labels = request.filters.as_ref().map(|filters| &filters.labels);
-    let stack = labels.and_then(|labels| labels.get(swarm_api::stack::NAMESPACE_LABEL));
-    let candidates: Box<dyn Iterator<Item = &Service>> = match stack {
-        // A label without a value matches every stack.
-        Some(stack) if !stack.is_empty() => {
-            Box::new(page.remaining_of(view.by_stack::<Service>(stack)))
-        }
-        _ => Box::new(page.remaining::<Service>()),
-    };
-    let matching = candidates.filter(|service| {
-        filter.matches(*service, &[service.name()])
-            && (modes.is_empty() || modes.contains(service.mode_name()))
-    });
-    let (services, info) = page.fill(matching.map(|service| list_entry(service, &request)));
-
-    let mut response = ListServicesResponse { page: info, ..ListServicesResponse::default() };
-    for service in services.iter().filter_map(|listed| view.get::<Service>(listed.id())) {
-        response.counts.insert(service.id.clone(), task_counts(view, service));
-        if request.include_status {
-            response.statuses.insert(service.id.clone(), context.statuses.get(view, service));
-        }
-    }
-    response.services = services;
-    Ok(response)
-}
-
-/// Copies the parts of a service that `request` asks for.
-fn list_entry(service: &Service, request: &ListServicesRequest) -> Service {
-    if request.versions_only {
-        Service { id: service.id.clone(), meta: service.meta, ..Service::default() }
-    } else if request.omit_history {
-        without_history(service)
-    } else {
-        redact::service(service.clone())
-    }
-}
-
-/// Copies a service without its credentials and its history, which accounts for most of its size.
-fn without_history(service: &Service) -> Service {
-    Service {
-        id: service.id.clone(),
-        meta: service.meta,
-        spec: service.spec.clone(),
-        spec_version: service.spec_version,
-        previous_spec: service.previous_spec.clone(),
-        previous_spec_version: service.previous_spec_version,
-        submitted_values: service.submitted_values.clone(),
-        previous_submitted_values: service.previous_submitted_values.clone(),
-        endpoint: service.endpoint.clone(),
-        update_status: service.update_status.clone(),
-        canary: service.canary.clone(),
-        history: Vec::new(),
-        author: service.author.clone(),
-        commit: service.commit.clone(),
-        job_status: service.job_status.clone(),
-        dependencies_met_version: service.dependencies_met_version,
-        dependents_restarted_version: service.dependents_restarted_version,
-        dependency_restart_version: service.dependency_restart_version,
-        scale_events: service.scale_events.clone(),
-        registry_auth: None,
-        restrictions: service.restrictions.clone(),
-        auth_repositories: service.auth_repositories.clone(),
-        image_access: service.image_access.clone(),
-        image_evidence: service.image_evidence.clone(),
-        auto_update_status: service.auto_update_status.clone(),
-        label_routes: service.label_routes.clone(),
-        auth_target: service.auth_target,
-        has_safe_defaults: service.has_safe_defaults,
-        critical_vulnerabilities: None,
-    }
-}
-
-pub async fn get(
-    context: &ControlContext,
-    request: GetServiceRequest,
-) -> Result<GetServiceResponse, ApiError> {
-    let view = context.view().await?;
-    let service = view.resolve::<Service>(&request.service)?;
-    let counts = Some(task_counts(&view, service));
-    let is_small = view.task_summary(service.id()).total <= MAX_TASKS_FOR_OUTCOME;
-    let outcome = is_small.then(|| outcome::of_version(&view, service, context.clock.now()));
-    Ok(GetServiceResponse { service: Some(redact::service(service.clone())), counts, outcome })
 }
 
 /// Updates or rolls back one service; see [`batch_update`].
@@ -466,189 +368,4 @@ pub fn remove_one(tx: &mut Transaction, reference: &str) -> Result<(), ApiError>
 
 fn require_spec(spec: Option<ServiceSpec>) -> Result<ServiceSpec, ApiError> {
     spec.ok_or_else(|| ApiError::Invalid("service spec must be provided".into()))
-}
-
-/// Returns `service` with a new spec. Fails if the spec changes the name or the mode.
-fn apply_spec(
-    view: &View,
-    mut service: Service,
-    mut spec: ServiceSpec,
-    now: UnixTime,
-) -> Result<Service, ApiError> {
-    let name = spec.name();
-    if name != service.name() {
-        return Err(ApiError::Unsupported(format!(
-            "renaming services is not supported (service {} to {name})",
-            service.name()
-        )));
-    }
-
-    if spec.mode_name() != service.mode_name() {
-        return Err(ApiError::Unsupported(format!(
-            "service mode change is not allowed (service {} is {})",
-            service.name(),
-            service.mode_name()
-        )));
-    }
-
-    // Copying a service is expensive, and only a canary release needs its whole earlier state.
-    let has_canary = spec.canary.is_some() || service.canary.is_some();
-    let old_service = if has_canary { Some(service.clone()) } else { None };
-    let old_spec = service.spec.clone().unwrap_or_default();
-
-    if auto_update_semver_range(&spec) != auto_update_semver_range(&old_spec) {
-        service.auto_update_status = None;
-    }
-
-    let keeps_target = rollback_target::is_kept(view, &service, &spec, now);
-    let last_working = service.previous_spec.take();
-    let last_working_version = service.previous_spec_version;
-    let last_working_values = std::mem::take(&mut service.previous_submitted_values);
-
-    // A new spec version makes the orchestrator replace the tasks. Other changes, such as scaling,
-    // keep the version.
-    service.previous_spec_version = service.spec_version;
-    if task_defining_fields(&spec) != task_defining_fields(&old_spec) {
-        service.spec_version = service.version();
-        // Only a task can show that the new version works. The autoscaler stops it again.
-        if service.is_sleeping()
-            && spec.autoscale.is_some()
-            && let Some(service_spec::Mode::Replicated(mode)) = &mut spec.mode
-        {
-            mode.replicas = mode.replicas.max(1);
-        }
-    }
-    revision::replace_spec(&mut service, spec.clone(), now.into());
-    if keeps_target {
-        service.previous_spec = last_working;
-        service.previous_spec_version = last_working_version;
-        service.previous_submitted_values = last_working_values;
-    }
-    service.update_status = None;
-    if let Some(before) = &old_service {
-        canary::update_state(before, &mut service);
-    }
-
-    if service.is_job() {
-        rerun_job(&mut service, &old_spec, &spec, now);
-    }
-    Ok(service)
-}
-
-fn auto_update_semver_range(spec: &ServiceSpec) -> Option<&str> {
-    spec.auto_update.as_ref().map(|policy| policy.semver.as_str())
-}
-
-fn force_update_counter(spec: &ServiceSpec) -> u64 {
-    spec.task.as_ref().map_or(0, |task| task.force_update)
-}
-
-/// Starts a run of a job, without a message about its cause.
-fn start_job_run(service: &mut Service, now: UnixTime) {
-    let message = "";
-    job::start_run(service, now, message);
-}
-
-/// Reruns an updated job. A cron job waits for its next run unless the update is forced.
-fn rerun_job(service: &mut Service, before: &ServiceSpec, after: &ServiceSpec, now: UnixTime) {
-    let is_cron_job = after.schedule.is_some() || before.schedule.is_some();
-    if !is_cron_job || force_update_counter(before) != force_update_counter(after) {
-        start_job_run(service, now);
-    }
-    if after.schedule != before.schedule {
-        service.job_status.get_or_insert_default().next_run_at = None;
-    }
-}
-
-/// Rolls back to revision `revision_number`. If it is 0, swaps the current and previous specs; see
-/// [`rollback_target`].
-fn roll_back(
-    context: &ControlContext,
-    tx: &Transaction,
-    mut service: Service,
-    revision_number: u64,
-    now: UnixTime,
-) -> Result<Service, ApiError> {
-    let name = service.name();
-    let target = match revision_number {
-        0 => rollback_target::find(&service)?.clone(),
-        _ => revision::restore_spec(&service, revision_number)
-            .map_err(|reason| ApiError::Conflict(format!("service {name} {reason}")))?,
-    };
-
-    let target = without_losses(tx.view(), &service, target)?;
-
-    // Secrets or networks referenced by the target spec may have been removed.
-    let target = prepare_spec(context, tx.view(), Some(&service), target)?;
-
-    service.previous_spec_version = service.spec_version;
-    service.spec_version = service.version();
-    // The tasks do not wait for dependencies, which were met when this spec ran before.
-    service.dependencies_met_version = Some(service.spec_version);
-    service.canary = None;
-    revision::roll_back_spec(&mut service, target, now.into());
-
-    if service.is_job() {
-        if service.schedule().is_none() {
-            start_job_run(&mut service, now);
-        }
-        service.job_status.get_or_insert_default().next_run_at = None;
-        return Ok(service);
-    }
-
-    let target_note =
-        if revision_number > 0 { format!(" to revision {revision_number}") } else { String::new() };
-    let message = format!("manually requested rollback{target_note}");
-    service.update_status = Some(UpdateStatus {
-        state: UpdateState::RollbackStarted.into(),
-        started_at: Some(now.into()),
-        completed_at: None,
-        reason: message.clone(),
-        message,
-        started_index: tx.view().version(),
-        requests: None,
-        resumes_when_ready: false,
-    });
-    Ok(service)
-}
-
-/// Returns the `target` of a rollback with the secrets that have replaced its own, and with the
-/// protection of its volumes. Fails if the rollback would then have no effect.
-fn without_losses(
-    view: &View,
-    service: &Service,
-    target: ServiceSpec,
-) -> Result<ServiceSpec, ApiError> {
-    if protection::undoes_update(service, &target)
-        && service.previous_spec.as_ref() == Some(&target)
-    {
-        return Ok(target);
-    }
-
-    let mut kept = target.clone();
-    let mut successors = Successors::new(view, service.spec.iter());
-    successors.apply(&mut kept)?;
-    protection::keep(service, &mut kept);
-    if kept == target || service.spec.as_ref() != Some(&kept) {
-        return Ok(kept);
-    }
-
-    let reason = match successors.names.first() {
-        Some(secret) => format!(
-            "the replaced data of secret {secret}: to return to that, run 'swarmctl secret update \
-             {secret} FILE', or 'swarmctl stack rollback' with --restore-secrets"
-        ),
-        None => "the protection of a volume, which a rollback keeps: update the service instead"
-            .to_owned(),
-    };
-    Err(ApiError::Conflict(format!(
-        "service {}: that revision differs only in {reason}",
-        service.name()
-    )))
-}
-
-/// Returns the parts of a spec that require replacing tasks when changed.
-fn task_defining_fields(spec: &ServiceSpec) -> Option<(TaskSpec, Option<EndpointSpec>)> {
-    let spec = canonical::without_empty_sections(spec.clone());
-    Some((spec.task?, spec.endpoint))
 }

@@ -14,8 +14,9 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_api::id::Id;
+use swarm_api::service::slot;
 use swarm_api::service_spec::Mode;
-use swarm_api::{Node, Service, ServiceCounts, ServiceStatus, Task, TaskError, TaskState, slot};
+use swarm_api::{Node, Service, ServiceCounts, ServiceStatus, Task, TaskError, TaskState};
 use swarm_raft_store::{Action, Change, View};
 
 pub(crate) use self::cache::StatusCache;

@@ -8,8 +8,8 @@ use std::time::{Duration, SystemTime};
 
 use swarm_access::error::ApiError;
 use swarm_access::managers::Managers;
+use swarm_api::cluster::version::MinorVersion;
 use swarm_api::time::UnixTime;
-use swarm_api::version::MinorVersion;
 use swarm_controller::clock::Clock;
 use swarm_raft_store::{Store, StoreError};
 use swarm_rpc::prelude::*;

@@ -9,7 +9,7 @@ use tonic::{Request, Status};
 
 use super::*;
 use crate::testing::*;
-use crate::{policy, volume};
+use crate::{cluster, network, policy, service, volume};
 
 mod api_clients;
 mod attachments;

@@ -4,7 +4,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use swarm_api::sanitize;
+use swarm_api::text::sanitize;
 use swarm_api::time::UnixTime;
 
 /// Number of consecutive errors from which a job needs attention. Single errors are normal, for

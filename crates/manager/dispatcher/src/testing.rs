@@ -4,14 +4,18 @@
 use std::time::{Duration, SystemTime};
 
 use swarm_api::id::Id;
-use swarm_api::{Node, TaskState, TaskStatus, TaskStatusUpdate};
+use swarm_api::{Node, RejectedStatus, TaskState, TaskStatus, TaskStatusUpdate};
 use swarm_ca::Caller;
 use swarm_raft_store::Store;
 use swarm_rpc::dispatcher_server::Dispatcher as _;
-use swarm_rpc::{AssignmentsRequest, HeartbeatRequest, SessionRequest, UpdateTaskStatusRequest};
+use swarm_rpc::{
+    AssignmentsMessage, AssignmentsRequest, HeartbeatRequest, SessionMessage, SessionRequest,
+    UpdateTaskStatusRequest,
+};
 use tokio_stream::StreamExt;
+use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::{CancellationToken, DropGuard};
-use tonic::Request;
+use tonic::{Request, Status};
 
 use super::*;
 

@@ -5,10 +5,11 @@ use std::time::Duration;
 use swarm_api::{Node, NodeDescription, NodeState, Task, TaskState, TaskStatus, TaskStatusUpdate};
 use swarm_orchestrator::testing::World;
 use swarm_rpc::dispatcher_server::Dispatcher as Service;
-use swarm_rpc::{HeartbeatRequest, SessionRequest};
+use swarm_rpc::{AssignmentsMessage, HeartbeatRequest, SessionRequest};
 use tokio_stream::StreamExt;
+use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
-use tonic::{Code, Request};
+use tonic::{Code, Request, Status};
 
 use super::*;
 use crate::testing::*;

@@ -10,8 +10,8 @@
 use std::collections::HashSet;
 use std::net::IpAddr;
 
-use swarm_api::constraint::{Constraint, Operator};
 use swarm_api::id::Id;
+use swarm_api::service::constraint::{Constraint, Operator};
 use swarm_api::{Node, RemovedNode, Service, name};
 use swarm_raft_store::{StoreError, Transaction, View};
 

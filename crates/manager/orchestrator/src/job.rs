@@ -2,8 +2,9 @@
 //! changes, and the orchestrator starts the runs of a cron schedule. Only the orchestrator creates
 //! tasks.
 
+use swarm_api::service::defaults;
 use swarm_api::time::UnixTime;
-use swarm_api::{Concurrency, JobRun, RunState, Service, defaults};
+use swarm_api::{Concurrency, JobRun, RunState, Service};
 
 /// Starts a new run. Active runs are replaced unless the schedule allows concurrent runs.
 pub fn start_run(service: &mut Service, now: UnixTime, message: &str) {

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use swarm_api::restart_deadline::RESTART_TIMEOUT;
+use swarm_api::cluster::restart_deadline::RESTART_TIMEOUT;
 use swarm_api::time::UnixTime;
 use swarm_api::{Cluster, Task};
 

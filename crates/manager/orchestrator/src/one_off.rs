@@ -1,7 +1,8 @@
 //! The relation of a one-off job to the service that it was derived from.
 
 use swarm_api::object::Stored;
-use swarm_api::{Service, one_off, stack};
+use swarm_api::service::one_off;
+use swarm_api::{Service, stack};
 use swarm_raft_store::View;
 
 /// Returns the name of the service that the one-off `job` was derived from, by which network

@@ -168,7 +168,8 @@ mod tests {
 
     #[test]
     fn retains_fewer_revisions_of_a_large_spec() {
-        let ports = swarm_api::port::parse_short("192.0.2.1:10000-20000:10000-20000/udp").unwrap();
+        let ports =
+            swarm_api::network::port::parse_short("192.0.2.1:10000-20000:10000-20000/udp").unwrap();
         let endpoint = Some(swarm_api::EndpointSpec { ports, ..Default::default() });
         let spec = |image| ServiceSpec { endpoint: endpoint.clone(), ..spec_with(image, 1) };
 

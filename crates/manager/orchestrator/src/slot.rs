@@ -16,8 +16,8 @@ pub(crate) mod up_to_date;
 
 use std::collections::BTreeMap;
 
+use swarm_api::container::mount::Sharing;
 use swarm_api::id::{Id, IdBuf};
-use swarm_api::mount::Sharing;
 use swarm_api::time::UnixTime;
 use swarm_api::{
     Mount, Network, Node, Service, ServiceSpec, Task, TaskSpec, TaskState, TerminationReason,

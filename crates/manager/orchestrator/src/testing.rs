@@ -7,10 +7,10 @@ pub mod events;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use swarm_api::cluster::version::MinorVersion;
 use swarm_api::id::Id;
 use swarm_api::object::Stored;
 use swarm_api::time::UnixTime;
-use swarm_api::version::MinorVersion;
 use swarm_api::{
     Annotations, Cluster, ClusterSpec, ContainerSpec, EndpointSpec, GlobalMode, Mount, Network,
     NetworkAttachmentConfig, NetworkSpec, Node, NodeAvailability, NodeDescription, NodeSpec,

@@ -178,7 +178,7 @@ fn sleep_event(view: &View, service: &Service, now: UnixTime) -> ScaleEvent {
         timestamp: Some(now.into()),
         from: service.replicas().unwrap_or(0),
         to: 0,
-        reason: format!("no requests for {}", swarm_api::duration::format(idle)),
+        reason: format!("no requests for {}", swarm_api::text::duration::format(idle)),
         node_ids: nodes.take(MAX_RECORDED_NODES).collect(),
     }
 }

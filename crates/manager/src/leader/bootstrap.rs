@@ -7,9 +7,10 @@
 use std::time::Duration;
 
 use swarm_access::error::ApiError;
+use swarm_api::cluster::version::MinorVersion;
 use swarm_api::id::Id;
+use swarm_api::service::defaults;
 use swarm_api::time::to_proto;
-use swarm_api::version::MinorVersion;
 use swarm_api::*;
 use swarm_ca::{JoinToken, RecoveryKey, Root};
 use swarm_controller::clock::Clock;

@@ -144,7 +144,7 @@ async fn join(remote: &TestManager, token: &str) -> TestManager {
         csr_der,
         token: token.to_string(),
         hostname: "joiner".into(),
-        version: swarm_api::version::binary().into(),
+        version: swarm_api::cluster::version::binary().into(),
         ..IssueCertificateRequest::default()
     };
     let response =

@@ -1,7 +1,8 @@
 //! Applies the cluster's Raft log retention settings to the local replica. Runs on every manager,
 //! because each has its own log.
 
-use swarm_api::{Cluster, ClusterSpec, defaults};
+use swarm_api::service::defaults;
+use swarm_api::{Cluster, ClusterSpec};
 use swarm_controller::changes::affects;
 use swarm_controller::{Controller, JobError, Jobs, Next};
 use swarm_raft_store::{Change, LogLimits, Replica, View};

@@ -11,10 +11,10 @@ use std::io::BufReader;
 use std::path::Path;
 use std::time::SystemTime;
 
+use swarm_api::cluster::version::MinorVersion;
 use swarm_api::id::{Id, IdBuf};
 use swarm_api::object::Stored;
 use swarm_api::time::UnixTime;
-use swarm_api::version::MinorVersion;
 use swarm_api::*;
 use swarm_ca::{CaError, Identity, RecoveryKey, new_csr};
 use swarm_raft_store::{

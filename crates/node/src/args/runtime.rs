@@ -4,7 +4,7 @@ use std::num::NonZeroU64;
 use std::path::PathBuf;
 
 use clap::ValueEnum;
-use swarm_api::runtime;
+use swarm_api::container::runtime;
 use swarm_engine::cgroup::driver::Driver;
 use swarm_engine::{OciRuntime, RuntimeConfig, SharedMemory, Sharing, Ulimit, cdi, ulimit};
 
@@ -123,7 +123,7 @@ fn parse_runtime(text: &str) -> Result<OciRuntime, RuntimeArgError> {
 }
 
 fn parse_shm_size(text: &str) -> Result<NonZeroU64, RuntimeArgError> {
-    if let Ok(bytes) = swarm_api::size::parse_ram(text)
+    if let Ok(bytes) = swarm_api::text::size::parse_ram(text)
         && let Ok(bytes) = u64::try_from(bytes)
         && let Some(bytes) = NonZeroU64::new(bytes)
     {

@@ -49,7 +49,7 @@ pub async fn collect(host: &Host, collect_support: SupportCollector) -> Result<S
 
     Ok(SystemInfo {
         id,
-        version: swarm_api::version::binary().into(),
+        version: swarm_api::cluster::version::binary().into(),
         log_driver: args.log_driver.clone(),
         is_experimental: args.experimental,
         kernel: kernel.release().to_string_lossy().into_owned(),

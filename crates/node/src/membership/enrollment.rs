@@ -66,7 +66,7 @@ pub async fn enroll(
         token: token.to_string(),
         availability: NodeAvailability::try_from(request.availability).unwrap_or_default().into(),
         hostname: host.args.node_name(),
-        version: swarm_api::version::binary().into(),
+        version: swarm_api::cluster::version::binary().into(),
     };
 
     let deadline = Instant::now() + LEADER_TIMEOUT;
@@ -255,7 +255,7 @@ impl From<EnrollError> for Status {
                 "{}: specify the address of a running manager, as printed by 'swarmctl \
                  cluster join-token'. If that host has a firewall, open the port there with {}",
                 status.message(),
-                swarm_api::firewall::open_port_hint(port)
+                swarm_api::network::firewall::open_port_hint(port)
             )),
         }
     }

@@ -1,7 +1,7 @@
 //! Cluster metrics, exported by each manager from its local state. Queries should use the maximum
 //! across managers.
 
-use swarm_api::quota::{Resource, UNLIMITED};
+use swarm_api::stack::quota::{Resource, UNLIMITED};
 use swarm_api::{StackQuotaStatus, UpdateState};
 use swarm_control::metrics::{Metrics, ServiceMetrics, VolumeMetrics};
 use swarm_docker_types::node::{availability, role, state};

@@ -1,7 +1,7 @@
 //! Metrics of the node's HTTP proxy and its routes.
 
 use swarm_agent::http_proxy::{ProcessMetrics, Report, RouteMetrics};
-use swarm_api::latency;
+use swarm_api::ingress::latency;
 use swarm_metrics::{Histogram, Metric};
 
 /// Only every fourth latency bucket is exported, so that bounds grow by a factor of four and a

@@ -109,7 +109,7 @@ impl NodeMetrics {
 
     fn host_metrics(&self) -> Vec<Metric> {
         let Self { usage, process, .. } = self;
-        let version = swarm_api::version::binary();
+        let version = swarm_api::cluster::version::binary();
         let labels = [self.node_id.as_str(), self.hostname.as_str(), role(self.role), version];
 
         vec![

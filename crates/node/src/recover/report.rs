@@ -154,7 +154,7 @@ fn describe_loss(recovered: &RecoveredState, node_id: &str, now: SystemTime) -> 
         return format!(
             "all changes after {}, {} ago",
             format_time(saved_at),
-            swarm_api::duration::format(std::time::Duration::from_secs(seconds))
+            swarm_api::text::duration::format(std::time::Duration::from_secs(seconds))
         );
     }
 

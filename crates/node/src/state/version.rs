@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use swarm_agent::session_state::SessionState;
-use swarm_api::version::MinorVersion;
+use swarm_api::cluster::version::MinorVersion;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 

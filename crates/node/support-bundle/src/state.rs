@@ -134,7 +134,7 @@ pub fn add_node(files: &mut Files, sources: &Sources, scrubber: &Scrubber) {
 
 /// Lists the version and the settings in effect.
 fn configuration(sources: &Sources) -> String {
-    let mut text = format!("# swarmd {}\n", swarm_api::version::binary());
+    let mut text = format!("# swarmd {}\n", swarm_api::cluster::version::binary());
     for (key, values) in &sources.settings {
         for value in values {
             text += &format!("{key}: {}\n", redact_setting(key, value));

@@ -56,7 +56,7 @@ impl Traces {
 
         let attributes = [
             KeyValue::new("service.name", "swarmd"),
-            KeyValue::new("service.version", swarm_api::version::binary()),
+            KeyValue::new("service.version", swarm_api::cluster::version::binary()),
             KeyValue::new("host.name", host_name),
         ];
         exporter.set_resource(&Resource::builder_empty().with_attributes(attributes).build());

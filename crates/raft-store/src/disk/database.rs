@@ -2,7 +2,7 @@
 //! batches.
 //!
 //! All calls are blocking. Records are opaque at this layer; `raft::log` encrypts and verifies
-//! them. See ADR 1 for the benchmarks behind the backend choice.
+//! them. See ADR 1 for the reasons behind the backend choice.
 
 use std::io;
 use std::path::Path;

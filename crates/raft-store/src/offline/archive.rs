@@ -16,9 +16,9 @@ use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use aws_lc_rs::{digest, hkdf, rand};
 use prost::Message;
 use swarm_api::RaftMember;
+use swarm_api::cluster::version::VersionError;
 use swarm_api::id::IdBuf;
 use swarm_api::time::UnixTime;
-use swarm_api::version::VersionError;
 
 use crate::member::Member;
 use crate::raft::snapshot::{CHUNK_BYTES, SnapshotDecoder, encode_chunks, item_count};

@@ -5,9 +5,9 @@
 //! entry is changed where it is. Any write here can therefore update the cluster object: do not keep
 //! a copy of that object across one.
 
+use swarm_api::cluster::sign_in::GATE;
 use swarm_api::id::Id;
 use swarm_api::object::Stored;
-use swarm_api::sign_in::GATE;
 use swarm_api::{
     ApiClient, ClientKind, Cluster, IdentityProvider, Kind, SignInKeys, StoredClient,
     StoredProvider, StoredSession, UsedToken, UserCredential,

@@ -7,13 +7,13 @@ use std::sync::Arc;
 
 use prost::Message;
 use rustc_hash::FxHashMap;
-use swarm_api::feature_gate;
+use swarm_api::cluster::feature_gate;
 #[cfg(not(test))]
-use swarm_api::feature_gate::GATES;
+use swarm_api::cluster::feature_gate::GATES;
+use swarm_api::cluster::version::MinorVersion;
 use swarm_api::id::Id;
 use swarm_api::object::Stored;
 use swarm_api::time::UnixTime;
-use swarm_api::version::MinorVersion;
 use swarm_api::{Kind, Meta, Object, Version};
 
 use super::key;

@@ -5,9 +5,9 @@
 
 use std::io;
 
+use swarm_api::cluster::version::{MinorVersion, VersionError};
 use swarm_api::object::Stored;
 use swarm_api::store_action::Action;
-use swarm_api::version::{MinorVersion, VersionError};
 use swarm_api::{Cluster, Kind, RaftCommand};
 
 use super::state::State;
@@ -52,7 +52,7 @@ pub(crate) fn unsupported(error: VersionError) -> io::Error {
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use swarm_api::feature_gate::Gate;
+    use swarm_api::cluster::feature_gate::Gate;
     use swarm_api::time::UnixTime;
     use swarm_api::{Annotations, ClusterSpec, Config, Object};
 

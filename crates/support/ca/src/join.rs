@@ -51,7 +51,7 @@ pub async fn anonymous_channel(addr: &str, root: &Root) -> Result<Channel, CaErr
 /// Returns the root cause of `status`, such as "connection refused" instead of "transport error".
 fn failure_reason(status: &tonic::Status) -> String {
     match std::error::Error::source(status) {
-        Some(error) => swarm_api::cause::root_cause(error),
+        Some(error) => swarm_api::text::cause::root_cause(error),
         None => status.message().to_owned(),
     }
 }

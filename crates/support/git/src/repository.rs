@@ -1,7 +1,7 @@
 //! A Git repository and the means to access it.
 
 use serde::{Deserialize, Serialize};
-use swarm_api::gitops::url::{GitUrl, is_valid_ref};
+use swarm_api::stack::gitops::url::{GitUrl, is_valid_ref};
 
 use crate::error::{ErrorKind, SourceError};
 

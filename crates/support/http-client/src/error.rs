@@ -78,7 +78,7 @@ impl Error {
 /// Returns the message of the innermost source. The outer errors of HTTP libraries only repeat the
 /// URL or name a layer.
 ///
-/// `swarm_api::cause` has the same function, but the engine must not depend on the cluster's API.
+/// `swarm_api::text::cause` has the same function, but the engine must not depend on the cluster's API.
 fn root_cause(mut error: &dyn StdError) -> String {
     while let Some(source) = error.source() {
         error = source;

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use prost_types::Timestamp;
-use swarm_api::{ProblemReference, sanitize};
+use swarm_api::ProblemReference;
+use swarm_api::text::sanitize;
 
 use crate::{Kind, Object, Problem};
 

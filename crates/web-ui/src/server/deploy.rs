@@ -62,7 +62,7 @@ pub(super) async fn rehearse(
     let mut report = rehearsal.to_string();
     for warning in &rehearsal.warnings {
         report.push('\n');
-        report.push_str(&swarm_api::warning::with_prefix(warning));
+        report.push_str(&swarm_api::text::warning::with_prefix(warning));
     }
 
     match rehearsal.failure {

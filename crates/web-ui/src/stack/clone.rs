@@ -1,7 +1,8 @@
 //! The form that clones a stack, and the notice on the pages of a clone.
 
 use maud::{Html, html};
-use swarm_api::{CloneHost, CloneScrub, CloneSpec, StackClone, duration, time};
+use swarm_api::text::duration;
+use swarm_api::{CloneHost, CloneScrub, CloneSpec, StackClone, time};
 use swarm_rpc::CloneRequest;
 
 use super::follow::{checkbox, input, lines};

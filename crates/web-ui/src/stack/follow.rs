@@ -1,8 +1,9 @@
 //! The form with which a stack starts to follow a repository, or changes its settings.
 
 use maud::{Html, html};
-use swarm_api::gitops::DEFAULT_INTERVAL;
-use swarm_api::{FollowSpec, RehearsalSpec, duration, time};
+use swarm_api::stack::gitops::DEFAULT_INTERVAL;
+use swarm_api::text::duration;
+use swarm_api::{FollowSpec, RehearsalSpec, time};
 use swarm_rpc::FollowStackRequest;
 
 use super::editor::name_field;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use swarm_api::VariableChanges;
-use swarm_api::duration::{DurationError, DurationWithDaysError};
 use swarm_api::name::NameError;
+use swarm_api::text::duration::{DurationError, DurationWithDaysError};
 use swarm_stack_source::dotenv::{self, Entry, Remark};
 
 /// Maximum number of files in the editor.

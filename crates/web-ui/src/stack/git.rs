@@ -1,8 +1,9 @@
 //! The status of a stack that follows a Git repository, and the actions on it.
 
 use maud::{Html, html};
-use swarm_api::gitops::{WEBHOOK_PATH, short_commit};
-use swarm_api::{FollowSpec, FollowStatus, StackFollow, SyncError, SyncState, duration};
+use swarm_api::stack::gitops::{WEBHOOK_PATH, short_commit};
+use swarm_api::text::duration;
+use swarm_api::{FollowSpec, FollowStatus, StackFollow, SyncError, SyncState};
 use swarm_rpc::GetStackResponse;
 
 use super::Section;

@@ -1,8 +1,9 @@
 //! The revisions of a stack, their changes, and the preview of a rollback.
 
 use maud::{Html, html};
-use swarm_api::gitops::short_commit;
-use swarm_api::{StackRevision, duration};
+use swarm_api::StackRevision;
+use swarm_api::stack::gitops::short_commit;
+use swarm_api::text::duration;
 use swarm_client::stack::StackChange;
 use swarm_client::{CallError, Client, call};
 use swarm_rpc::{DiffStackRequest, GetStackResponse, RollbackStackRequest};

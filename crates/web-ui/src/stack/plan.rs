@@ -1,7 +1,7 @@
 //! The effect of a deployment or rollback on objects and tasks.
 
 use maud::{Html, html};
-use swarm_api::natural_sort::natural_cmp;
+use swarm_api::text::natural_sort::natural_cmp;
 use swarm_api::{ChangeAction, ObjectChange};
 use swarm_client::stack::StackChange;
 use swarm_client::{CallError, Client};

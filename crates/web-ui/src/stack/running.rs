@@ -3,7 +3,8 @@
 
 use swarm_api::object::Stored;
 use swarm_api::stack::IMAGE_LABEL;
-use swarm_api::{Service, ServiceSpec, StackSpec, size};
+use swarm_api::text::size;
+use swarm_api::{Service, ServiceSpec, StackSpec};
 use swarm_client::image::PinnedImage;
 use swarm_spec::{resource, spec_diff};
 use swarm_stack_source::{

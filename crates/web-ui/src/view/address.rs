@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
 use maud::{Html, html};
-use swarm_api::route::{DEFAULT_HTTP_PORT, DEFAULT_HTTPS_PORT, effective_routes};
+use swarm_api::ingress::route::{DEFAULT_HTTP_PORT, DEFAULT_HTTPS_PORT, effective_routes};
 use swarm_api::{HttpRoute, Node, PortConfig, Protocol, PublishMode, Service, TaskState};
 
 use crate::cluster::ClusterState;

@@ -78,7 +78,7 @@ pub fn render_block(cluster: &ClusterState, task: &Task, label: &str, body: Html
 
 /// Formats a byte count with three significant digits, such as `1.2 GB`.
 pub fn format_size(bytes: u64) -> String {
-    let text = swarm_api::size::format_decimal(bytes);
+    let text = swarm_api::text::size::format_decimal(bytes);
     let unit_start = text.find(|c: char| c.is_ascii_alphabetic()).unwrap_or(text.len());
     format!("{} {}", &text[..unit_start], &text[unit_start..])
 }

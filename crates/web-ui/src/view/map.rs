@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use maud::{Html, html};
-use swarm_api::natural_sort::natural_cmp;
+use swarm_api::text::natural_sort::natural_cmp;
 use swarm_api::{Node, NodeAvailability, Reachability, Task};
 use swarm_client::cache::{Coverage, TaskSource};
 use swarm_docker_types::display::without_digest;

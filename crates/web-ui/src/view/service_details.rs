@@ -1,8 +1,9 @@
 //! Service page: tasks, volumes and actions. The other tabs are panels.
 
 use maud::{Html, html};
+use swarm_api::Service;
+use swarm_api::service::slot;
 use swarm_api::service_spec::Mode;
-use swarm_api::{Service, slot};
 use swarm_docker_types::display::{ports, without_digest};
 use swarm_spec::log_driver::credentials;
 

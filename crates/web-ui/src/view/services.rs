@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use maud::{Html, html};
-use swarm_api::quota::Resource;
 use swarm_api::service_spec::Mode;
+use swarm_api::stack::quota::Resource;
 use swarm_api::{Service, StackQuotaStatus};
 use swarm_docker_types::display::{mode, ports, without_digest};
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use maud::{Html, html};
 use swarm_api::Task;
 use swarm_api::id::short;
-use swarm_api::natural_sort::natural_cmp;
+use swarm_api::text::natural_sort::natural_cmp;
 use swarm_docker_types::display::{capitalize, host_ports, without_digest};
 use swarm_docker_types::task::state;
 

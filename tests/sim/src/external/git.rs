@@ -57,7 +57,7 @@ fn unavailable(error: MessageLost) -> SourceError {
 
 fn stack_spec(stack: &str, commit: &str) -> StackSpec {
     let mut spec = operator::service_spec(&format!("{stack}_app"), 1, 0);
-    swarm_api::auto_update::set_image(&mut spec, &format!("app:{commit}"), Vec::new());
+    swarm_api::service::auto_update::set_image(&mut spec, &format!("app:{commit}"), Vec::new());
     let labels = &mut spec.annotations.get_or_insert_default().labels;
     labels.insert(NAMESPACE_LABEL.to_owned(), stack.to_owned());
 

@@ -4,7 +4,8 @@
 use std::collections::BTreeMap;
 
 use swarm_api::object::Stored;
-use swarm_api::{Service, Stack, auto_update};
+use swarm_api::service::auto_update;
+use swarm_api::{Service, Stack};
 use swarm_raft_store::View;
 
 use super::store::StoreInvariant;

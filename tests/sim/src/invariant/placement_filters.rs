@@ -3,9 +3,9 @@
 
 use std::collections::BTreeSet;
 
-use swarm_api::constraint::Constraint;
 use swarm_api::id::Id;
 use swarm_api::object::Stored;
+use swarm_api::service::constraint::Constraint;
 use swarm_api::{NodeAvailability, Task, TaskState, Volume, VolumePhase};
 use swarm_raft_store::View;
 

@@ -128,7 +128,7 @@ pub fn worker_node(id: &str) -> Node {
         desired_role: NodeRole::Worker.into(),
         ..NodeSpec::default()
     };
-    let version = swarm_api::version::binary().to_owned();
+    let version = swarm_api::cluster::version::binary().to_owned();
     let engine = Some(EngineDescription { version, ..EngineDescription::default() });
     let description =
         NodeDescription { hostname: id.to_owned(), engine, ..NodeDescription::default() };

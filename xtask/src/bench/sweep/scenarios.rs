@@ -80,6 +80,7 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario { unit: "services", usual_size: 10, steps: SERVICES },
     Scenario { unit: "stacks", usual_size: 10, steps: STACKS },
     Scenario { unit: "files in a volume", usual_size: 2_000, steps: DATA },
+    Scenario { unit: "users", usual_size: 10, steps: USERS },
 ];
 
 /// Each image has eight shared layers and two further ones.
@@ -299,4 +300,13 @@ END
     read("volume ls", "$CLI volume ls").own(),
     page("/panel/backups"),
     prepare("$CLI stack rm --purge clone$N data$N; $CLI backup-target rm sweep"),
+];
+
+const USERS: &[Step] = &[
+    prepare("for i in $(seq $N); do $CLI user invite --role viewer user$i; done"),
+    change("user invite", "$CLI user invite --role viewer user0").own(),
+    read("user ls", "$CLI user ls").own(),
+    page("/panel/users"),
+    change("user rm", "$CLI user rm user0").own(),
+    prepare("$CLI user rm $(seq -f user%g $N)"),
 ];

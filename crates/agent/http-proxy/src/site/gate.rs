@@ -13,7 +13,7 @@ use http::request::Parts;
 use http::{HeaderName, HeaderValue, Response, StatusCode};
 use parking_lot::RwLock;
 use subtle::ConstantTimeEq;
-use swarm_api::site::{
+use swarm_api::ingress::site::{
     EMAIL_HEADER, GROUPS_HEADER, HAND_OVER_PATH, SIGN_IN_PATH, SIGN_OUT_PATH, USER_HEADER,
 };
 use swarm_api::{SiteAuthority, SiteTicket};

@@ -7,7 +7,7 @@ use http::request::Parts;
 use http::uri::PathAndQuery;
 use http::{HeaderName, Method, Response, StatusCode};
 use swarm_api::HttpSignIn;
-use swarm_api::site::{IDENTITY_HEADERS, SIGN_OUT_PATH};
+use swarm_api::ingress::site::{IDENTITY_HEADERS, SIGN_OUT_PATH};
 
 use super::gate::{self, Gate};
 use super::{Access, Cookies};

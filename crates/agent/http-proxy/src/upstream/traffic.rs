@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use http::{HeaderMap, HeaderName, StatusCode};
 use swarm_api::HttpTraffic;
-use swarm_api::latency::{self, fine};
+use swarm_api::ingress::latency::{self, fine};
 
 static GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 

@@ -7,7 +7,7 @@ use std::io;
 use bytes::Bytes;
 use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt};
-use swarm_api::scanner::CHUNK_SIZE;
+use swarm_api::image::scanner::CHUNK_SIZE;
 use swarm_api::{ImageAccess, RegistryAuth};
 use swarm_engine::Engine;
 use swarm_image::{Force, Image, ImageError, Restriction};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use swarm_api::size::format_decimal;
+use swarm_api::text::size::format_decimal;
 use swarm_image::{PullProgress, PullStep};
 use tokio::time::Instant;
 

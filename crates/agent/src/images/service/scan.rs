@@ -6,8 +6,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::{FutureExt, StreamExt, stream};
-use swarm_api::sanitize::error_message;
-use swarm_api::scanner::MAX_SBOM_SIZE;
+use swarm_api::image::scanner::MAX_SBOM_SIZE;
+use swarm_api::text::sanitize::error_message;
 use swarm_engine::Engine;
 use swarm_image::Restriction;
 use swarm_rpc::scanner_control_client::ScannerControlClient;

@@ -16,7 +16,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use swarm_api::id::{Id, IdBuf};
-use swarm_api::{Backend, EndpointAssignment, NetworkAssignment, Node, PortConfig, port};
+use swarm_api::network::port;
+use swarm_api::{Backend, EndpointAssignment, NetworkAssignment, Node, PortConfig};
 use swarm_dns::FALLBACK_STACK;
 use swarm_dns::{Claim, SrvRecord, Zone, ZoneChange, normalize_name};
 use swarm_overlay_net::Ipv6Subnet;

@@ -2,9 +2,8 @@
 
 use std::path::Path;
 
-use swarm_api::{
-    ContainerSpec, Device, HostAccess, IpcMode, NodeDescription, Task, host_access, runtime,
-};
+use swarm_api::container::{host_access, runtime};
+use swarm_api::{ContainerSpec, Device, HostAccess, IpcMode, NodeDescription, Task};
 use swarm_engine::{Engine, Phase, cdi, spec as engine};
 
 use super::error::SpecError;

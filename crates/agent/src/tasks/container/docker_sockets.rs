@@ -2,7 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use swarm_api::{DockerSocket, Task, docker_socket};
+use swarm_api::container::docker_socket;
+use swarm_api::{DockerSocket, Task};
 use swarm_engine::spec::{ContainerSpec, MountKind};
 
 use super::error::SpecError;

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use swarm_api::Task;
-use swarm_api::defaults::STOP_GRACE_PERIOD;
+use swarm_api::service::defaults::STOP_GRACE_PERIOD;
 use swarm_engine::ContainerState;
 use tokio::time::sleep;
 

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use swarm_api::gpu::MissingDevice;
+use swarm_api::container::gpu::MissingDevice;
 use swarm_template::TemplateError;
 
 /// Error returned when a task spec cannot be converted to a container spec.
@@ -16,7 +16,7 @@ pub enum SpecError {
     #[error("{kind} {name} is not available on this node")]
     MissingFile { kind: &'static str, name: String },
     #[error(transparent)]
-    SecretVariable(#[from] swarm_api::env_secret::EnvSecretError),
+    SecretVariable(#[from] swarm_api::container::env_secret::EnvSecretError),
     /// A templated secret or config failed to expand.
     #[error("failed to expand template {name}: {error}")]
     FileTemplate { name: String, error: TemplateError },

@@ -4,8 +4,9 @@
 use std::collections::HashMap;
 use std::path::PathBuf;
 
+use swarm_api::container::env_secret;
 use swarm_api::id::Id;
-use swarm_api::{ConfigReference, ContainerSpec, Secret, SecretReference, env_secret};
+use swarm_api::{ConfigReference, ContainerSpec, Secret, SecretReference};
 use swarm_engine::spec as engine;
 use swarm_spec::file_target::File;
 use swarm_template::{Expander, LookupSource, TemplateError};

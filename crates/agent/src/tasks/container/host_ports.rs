@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use swarm_api::port::host_addresses;
+use swarm_api::network::port::host_addresses;
 use swarm_api::{PortConfig, PublishMode};
 use swarm_overlay_net::HostPort;
 use swarm_overlay_net::netlink::address;
@@ -66,7 +66,7 @@ pub(super) fn to_port_config(port: &HostPort) -> PortConfig {
 
 #[cfg(test)]
 mod tests {
-    use swarm_api::port::parse_long;
+    use swarm_api::network::port::parse_long;
 
     use super::*;
 

@@ -5,7 +5,8 @@
 use std::time::Duration;
 
 use futures::future::select_all;
-use swarm_api::{HostAccess, Task, TaskSpec, one_off};
+use swarm_api::service::one_off;
+use swarm_api::{HostAccess, Task, TaskSpec};
 use swarm_engine::spec::{ContainerSpec, NetworkMode, SharedMemory, Sharing};
 use swarm_engine::{ContainerState, Owner, Phase};
 use swarm_spec::permission;

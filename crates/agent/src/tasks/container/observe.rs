@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::{Duration, UNIX_EPOCH};
 
-use swarm_api::readiness::{ContainerPort, ContainerPorts};
+use swarm_api::service::readiness::{ContainerPort, ContainerPorts};
 use swarm_api::{ListeningSockets, Task, TaskObservations, TaskState};
 use swarm_engine::cgroup::usage::Throttling;
 use swarm_engine::{HealthState, NetworkMounts, Phase, Pressure, PressureSources};

@@ -12,9 +12,13 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use hyper::StatusCode;
-use swarm_api::readiness::{ContainerPort, TLS_REQUIRED, URL_LABEL, format_ports, parse_ports};
+use swarm_api::service::defaults;
+use swarm_api::service::readiness::{
+    ContainerPort, TLS_REQUIRED, URL_LABEL, format_ports, parse_ports,
+};
+use swarm_api::text::duration;
 use swarm_api::time::to_std_or;
-use swarm_api::{ReadinessCheck, ReadinessRequest, ReadinessResult, defaults, duration};
+use swarm_api::{ReadinessCheck, ReadinessRequest, ReadinessResult};
 use swarm_engine::HealthState;
 use swarm_http_proxy::task_tls;
 use tokio::net::{TcpSocket, TcpStream};

@@ -245,7 +245,7 @@ fn is_covered(spec: &ContainerSpec, path: &Path) -> bool {
 /// Returns whether the mount requests an anonymous volume in the node's state directory.
 fn is_local_anonymous(mount: &Mount) -> bool {
     matches!(&mount.kind, MountKind::Volume { name, driver, options, .. }
-        if name.is_empty() && options.is_empty() && swarm_api::mount::is_local_driver(driver))
+        if name.is_empty() && options.is_empty() && swarm_api::container::mount::is_local_driver(driver))
 }
 
 /// Returns whether a new volume at `target` receives the image's files.

@@ -1,7 +1,8 @@
 //! Converts a task's resource limits and cgroup options to the engine's limits.
 
-use swarm_api::cgroup::nano_cpus_to_quota;
-use swarm_api::{BlockDeviceLimits, Task, TaskSpec, quota, stack};
+use swarm_api::container::cgroup::nano_cpus_to_quota;
+use swarm_api::stack::quota;
+use swarm_api::{BlockDeviceLimits, Task, TaskSpec, stack};
 use swarm_engine::cgroup;
 use swarm_engine::spec::{DeviceLimit, LimitKind, MemoryGroupMember, Resources};
 use swarm_spec::volume::tmpfs;

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use swarm_api::mount::Type;
+use swarm_api::container::mount::Type;
 use swarm_api::time::to_std;
 use swarm_api::{
     AppArmorOptions, ContainerSpec, GenericResource, HealthConfig, LogDriver, Mount,
@@ -56,7 +56,9 @@ pub fn container_spec(
     };
 
     let mut cap_drop = spec.cap_drop.clone();
-    cap_drop.extend(task.drops_net_raw.then(|| swarm_api::safe_defaults::NET_RAW.to_owned()));
+    cap_drop.extend(
+        task.drops_net_raw.then(|| swarm_api::container::safe_defaults::NET_RAW.to_owned()),
+    );
 
     let file_builder = FileBuilder { spec: &spec, assignments, expander, env: &env };
     Ok(engine::ContainerSpec {

@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use swarm_api::{one_off, sanitize};
+use swarm_api::service::one_off;
+use swarm_api::text::sanitize;
 use swarm_engine::{ContainerState, HealthState};
 use tokio::sync::watch;
 use tokio::time::timeout;

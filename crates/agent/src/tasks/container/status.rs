@@ -1,6 +1,7 @@
 //! The reports of a task's controller to its actor: the progress of a step, and the container's status.
 
-use swarm_api::{ContainerStatus, Userns, sanitize};
+use swarm_api::text::sanitize;
+use swarm_api::{ContainerStatus, Userns};
 use swarm_engine::{ContainerState, ExitStatus, Phase};
 
 use super::ContainerController;

@@ -5,7 +5,8 @@ use std::fs;
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 
-use swarm_api::{Task, Userns, stack, userns};
+use swarm_api::container::userns;
+use swarm_api::{Task, Userns, stack};
 use swarm_engine::spec::{Mount, MountKind};
 use swarm_overlay_net::{HostIds, UsernsConfig};
 

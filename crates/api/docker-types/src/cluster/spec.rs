@@ -1,7 +1,8 @@
 //! Cluster settings JSON. The Docker CLI sends the full spec, while other clients send only the
 //! changed fields, so omitted or zero values are left unchanged.
 
-use swarm_api::{self as api, defaults};
+use swarm_api as api;
+use swarm_api::service::defaults;
 
 use crate::spec::task::LogDriver;
 use crate::wire::decode::Result;

@@ -1,6 +1,6 @@
 //! Display text for the settings of a task that Docker services do not have.
 
-use swarm_api::size::format_binary;
+use swarm_api::text::size::format_binary;
 use swarm_api::{CgroupOptions, TaskSpec};
 
 use crate::spec::container::{ipc_mode, pull_policy};

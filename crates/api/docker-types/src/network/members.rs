@@ -5,10 +5,9 @@ use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
+use swarm_api::network::subnet;
 use swarm_api::object::Stored;
-use swarm_api::{
-    Network, NetworkAttachment, NetworkDiagnosis, Node, PortConfig, Service, Task, subnet,
-};
+use swarm_api::{Network, NetworkAttachment, NetworkDiagnosis, Node, PortConfig, Service, Task};
 
 /// Cluster objects that may be attached to a network.
 pub struct Members<'a> {

@@ -5,7 +5,8 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
-use swarm_api::{Network, subnet};
+use swarm_api::Network;
+use swarm_api::network::subnet;
 
 use super::members::static_ipv6;
 use super::{IpamConfig, Members, ipam_configs};

@@ -1,7 +1,8 @@
 //! Container spec JSON.
 
 use serde::{Deserialize, Serialize};
-use swarm_api::{self as api, DockerSocket, IpcMode, PullPolicy, Userns, host_access};
+use swarm_api::container::host_access;
+use swarm_api::{self as api, DockerSocket, IpcMode, PullPolicy, Userns};
 
 use super::mount::Mount;
 use super::privileges::Privileges;
@@ -244,7 +245,7 @@ impl Named for Userns {
     const ALL: &'static [Self] = &[Self::Default, Self::Host, Self::Private, Self::Auto];
 
     fn name(self) -> &'static str {
-        api::userns::as_str(self)
+        api::container::userns::as_str(self)
     }
 }
 
@@ -252,7 +253,7 @@ impl Named for DockerSocket {
     const ALL: &'static [Self] = &[Self::Default, Self::Full, Self::ReadOnly, Self::Off];
 
     fn name(self) -> &'static str {
-        api::docker_socket::as_str(self)
+        api::container::docker_socket::as_str(self)
     }
 }
 

@@ -38,7 +38,7 @@ impl Named for Protocol {
     const ALL: &'static [Self] = &[Self::Tcp, Self::Udp, Self::Sctp];
 
     fn name(self) -> &'static str {
-        api::port::protocol_name(self)
+        api::network::port::protocol_name(self)
     }
 }
 
@@ -51,7 +51,7 @@ impl Mirror for PortConfig {
             protocol: Name(port.protocol()),
             target_port: port.target,
             published_port: port.published,
-            publish_mode: api::port::mode_name(port).into(),
+            publish_mode: api::network::port::mode_name(port).into(),
             host_ip: Extension::new(port.host_ip.clone()),
             proxy: Extension(port.proxy.then(|| PROXY_VERSION.into())),
             allow: Extension::new(port.allow.clone()),

@@ -1,7 +1,7 @@
 //! Mount JSON, which services and standalone containers share.
 
 use swarm_api as api;
-use swarm_api::mount::Type;
+use swarm_api::container::mount::Type;
 
 use crate::is_zero;
 use crate::wire::decode::{DecodeError, Result};

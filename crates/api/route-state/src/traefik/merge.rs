@@ -4,7 +4,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use swarm_api::route::MAX_ROUTES_PER_SERVICE;
+use swarm_api::ingress::route::MAX_ROUTES_PER_SERVICE;
 use swarm_api::{BackendProtocol, HttpRoute, RouteScheme};
 use swarm_spec::route::{self, RouteError, RouteIndex, host_matches};
 

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use swarm_api::text::duration;
 use swarm_api::{
-    HttpBasicAuth, HttpForwardAuth, HttpMiddleware, HttpRateLimit, HttpRedirect, Service, duration,
-    time,
+    HttpBasicAuth, HttpForwardAuth, HttpMiddleware, HttpRateLimit, HttpRedirect, Service, time,
 };
 use swarm_spec::route::middleware::{InvalidValue, check_header_name, parse_network};
 

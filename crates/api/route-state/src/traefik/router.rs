@@ -345,7 +345,7 @@ impl<'a> Router<'a> {
 /// one.
 fn disable(mut route: HttpRoute, reason: &str) -> Option<HttpRoute> {
     let mut disabled_reason = reason.replace(char::is_control, " ");
-    swarm_api::sanitize::truncate_middle(&mut disabled_reason, 400);
+    swarm_api::text::sanitize::truncate_middle(&mut disabled_reason, 400);
     route.middleware = Some(HttpMiddleware { disabled_reason, ..Default::default() });
     route.set_protocol(BackendProtocol::Http);
 

@@ -3,7 +3,7 @@
 use super::term::Term;
 
 /// Maximum number of alternatives of a rule or of any part of it.
-const MAX_TERMS: usize = swarm_api::route::MAX_ROUTES_PER_SERVICE;
+const MAX_TERMS: usize = swarm_api::ingress::route::MAX_ROUTES_PER_SERVICE;
 /// Maximum nesting of parentheses and negations.
 const MAX_DEPTH: usize = 16;
 const MAX_RULE_BYTES: usize = 8 << 10;

@@ -1,6 +1,6 @@
 //! Tests of the translation of labels.
 
-use swarm_api::route::{SCHEMES, name_of};
+use swarm_api::ingress::route::{SCHEMES, name_of};
 use swarm_api::{Annotations, HttpMiddleware, HttpRoute, PathMatch, ServiceSpec, stack};
 
 use super::*;

@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use prost::Message;
-use swarm_api::version::MinorVersion;
+use swarm_api::cluster::version::MinorVersion;
 use tonic::codegen::tokio_stream::{Stream, StreamExt};
 use tonic::codegen::{BoxFuture, BoxStream, Bytes, http};
 use tonic::{Request, Response, Status, Streaming};
@@ -90,7 +90,7 @@ pub fn streaming<S: Send + Sync + 'static, M: Message + 'static>(
 
 /// Responds with `Unimplemented`.
 pub fn unknown_method() -> HttpFuture {
-    let version = swarm_api::version::binary();
+    let version = swarm_api::cluster::version::binary();
     respond_with(Status::unimplemented(format!("swarmd {version} does not support this request")))
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use prost::Message;
-use swarm_api::version::MinorVersion;
+use swarm_api::cluster::version::MinorVersion;
 use tonic::client::Grpc;
 use tonic::{Code, Request, Response, Status};
 

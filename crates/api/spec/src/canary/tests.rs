@@ -1,9 +1,8 @@
 use std::time::Duration;
 
+use swarm_api::container::mount;
 use swarm_api::time::to_proto;
-use swarm_api::{
-    CanaryConfig, CanaryState, GlobalMode, Mount, ReplicatedMode, TrafficSplit, mount,
-};
+use swarm_api::{CanaryConfig, CanaryState, GlobalMode, Mount, ReplicatedMode, TrafficSplit};
 
 use super::*;
 

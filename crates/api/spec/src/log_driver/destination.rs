@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use swarm_api::log_export::http_url;
+use swarm_api::cluster::log_export::http_url;
 
 use super::options::{Options, invalid};
 use super::{Driver, LogDriverError};
@@ -228,7 +228,7 @@ fn fluentd(options: Options<'_>, delivery: &mut Delivery) -> Result<Destination>
     // only validated.
     options.flag("fluentd-async")?;
     options.duration("fluentd-async-reconnect-interval")?;
-    options.parse("fluentd-buffer-limit", swarm_api::size::parse_ram)?;
+    options.parse("fluentd-buffer-limit", swarm_api::text::size::parse_ram)?;
     options.number("fluentd-max-retries", 0..=i32::MAX)?;
 
     delivery.min_backoff = options.duration("fluentd-retry-wait")?;

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
-use swarm_api::{duration, size};
+use swarm_api::text::{duration, size};
 
 use super::LogDriverError;
 

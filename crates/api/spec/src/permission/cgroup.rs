@@ -1,8 +1,8 @@
 //! Classifies cgroup options. Any stack may restrict its own tasks, but needs a permission to give
 //! them priority over other tasks or to let them use resources that quotas do not count.
 
-use swarm_api::cgroup::{DEFAULT_BLKIO_WEIGHT, DEFAULT_CPU_SHARES};
-use swarm_api::policy::PermissionKind;
+use swarm_api::container::cgroup::{DEFAULT_BLKIO_WEIGHT, DEFAULT_CPU_SHARES};
+use swarm_api::stack::policy::PermissionKind;
 use swarm_api::{BlockDeviceLimits, CgroupOptions, TaskSpec};
 
 use super::Need;

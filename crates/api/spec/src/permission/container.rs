@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use swarm_api::mount::Type;
-use swarm_api::policy::PermissionKind;
+use swarm_api::container::mount::Type;
+use swarm_api::container::{host_access, userns};
+use swarm_api::stack::policy::PermissionKind;
 use swarm_api::*;
 
 use super::{MAX_LOCKED_BYTES, Need};
@@ -105,7 +106,7 @@ pub(super) fn needs(container: &ContainerSpec) -> Vec<Need> {
     host_access_reasons.extend(sysctls.keys().filter_map(|name| restricted_sysctl(name)));
     // A runtime takes settings from annotations, such as gVisor's `dev.gvisor.spec.mount.*`.
     // Otherwise only the hooks of CDI devices read them, and devices are host access.
-    if !annotations.is_empty() && swarm_api::runtime::is_external(runtime) {
+    if !annotations.is_empty() && swarm_api::container::runtime::is_external(runtime) {
         host_access_reasons.push(format!("annotations for runtime {runtime}"));
     }
     if *oom_score_adj < 0 {
@@ -204,7 +205,7 @@ fn restricted_mount(mount: &Mount) -> Option<String> {
         // The managers decide which images an operator may use.
         Type::Image => None,
         // A plugin runs as root, and its options can select any storage that the node can reach.
-        Type::Volume if !swarm_api::mount::is_local_driver(volume_driver) => {
+        Type::Volume if !swarm_api::container::mount::is_local_driver(volume_driver) => {
             Some(format!("a volume of the plugin {volume_driver} at {target}"))
         }
         Type::Volume if is_plain_or_tmpfs(volume_driver_opts) => None,

@@ -1,6 +1,6 @@
 //! Classifies the fields of a route.
 
-use swarm_api::policy::{Permission, PermissionKind};
+use swarm_api::stack::policy::{Permission, PermissionKind};
 use swarm_api::{
     HttpBasicAuth, HttpForwardAuth, HttpMaintenance, HttpMiddleware, HttpRateLimit, HttpRedirect,
     HttpRoute, HttpSignIn, RouteCertificate,

@@ -7,7 +7,7 @@
 
 use std::collections::HashMap;
 
-use swarm_api::policy::{Permission, PermissionKind, grant_command};
+use swarm_api::stack::policy::{Permission, PermissionKind, grant_command};
 use swarm_api::stack::{self, stack_of};
 use swarm_api::{BackendProtocol, HttpRoute, PathMatch, Service};
 

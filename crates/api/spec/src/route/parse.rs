@@ -3,7 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use swarm_api::{HttpMiddleware, HttpRedirect, HttpRoute, RouteScheme, duration, size, time};
+use swarm_api::text::{duration, size};
+use swarm_api::{HttpMiddleware, HttpRedirect, HttpRoute, RouteScheme, time};
 
 use super::validate::invalid_port;
 use super::{

@@ -1,7 +1,7 @@
 //! Validation of the cluster's HTTP settings.
 
 use swarm_api::HttpSettings;
-use swarm_api::constraint::Constraint;
+use swarm_api::service::constraint::Constraint;
 
 use super::middleware::parse_network;
 use super::{RouteError, canonical_host};

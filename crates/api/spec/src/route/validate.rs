@@ -106,7 +106,7 @@ pub fn canonicalize_all(routes: &mut [HttpRoute]) -> Result<(), RouteError> {
     for route in routes.iter_mut() {
         canonicalize(route).map_err(|error| {
             let mut name = route.name().escape_debug().to_string();
-            swarm_api::sanitize::truncate_middle(&mut name, 120);
+            swarm_api::text::sanitize::truncate_middle(&mut name, 120);
             RouteError::InRoute { name, error: Box::new(error) }
         })?;
     }

@@ -1,9 +1,10 @@
 //! Named volumes in service specs. A claim is a mount of a volume with local data whose name does
 //! not depend on the node or the task ID, so that the managers can compute it.
 
-use swarm_api::mount::Sharing;
+use swarm_api::container::mount::Sharing;
+use swarm_api::service::one_off;
 use swarm_api::service_spec::Mode;
-use swarm_api::{Mount, Service, TaskSpec, Volume, one_off};
+use swarm_api::{Mount, Service, TaskSpec, Volume};
 use swarm_template::{Context, Expander};
 
 use super::policy::{self, NodeLoss};

@@ -27,7 +27,7 @@ pub const BEFORE_LABEL: &str = "swarm.backup.before";
 /// Shell command that turns the restored files of a dump backup into usable data.
 pub const RESTORE_LABEL: &str = "swarm.backup.restore";
 /// Paths that backups leave out, one per line.
-pub const EXCLUDE_LABEL: &str = swarm_api::backup_exclusion::LABEL;
+pub const EXCLUDE_LABEL: &str = swarm_api::volume::backup_exclusion::LABEL;
 /// `true` if verifications start the service on the restored data and run its health check.
 pub const HEALTHCHECK_LABEL: &str = "swarm.backup.healthcheck";
 /// Cron expression for verifications, or `off`.

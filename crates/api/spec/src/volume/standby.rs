@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use swarm_api::duration;
+use swarm_api::text::duration;
 
 /// Prefix of the standby labels. Any of them enables the standby copy.
 pub const PREFIX: &str = "swarm.standby.";

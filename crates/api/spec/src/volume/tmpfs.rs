@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use swarm_api::quota::UNLIMITED;
+use swarm_api::stack::quota::UNLIMITED;
 
 /// Approximate kernel memory for one file, in bytes.
 const INODE_SIZE: u64 = 1024;

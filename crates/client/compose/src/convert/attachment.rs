@@ -170,7 +170,7 @@ where
 /// Parses a MAC address, which can be empty.
 fn parse_mac(view: &View<'_>) -> Result<String, Diagnostic> {
     if !view.str()?.is_empty() {
-        view.parse_with(swarm_api::interface::parse_mac)?;
+        view.parse_with(swarm_api::network::interface::parse_mac)?;
     }
     view.string()
 }

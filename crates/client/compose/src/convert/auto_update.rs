@@ -1,7 +1,8 @@
 //! Conversion of `x-auto-update`, which may be a key of the service or, like the other extensions,
 //! of its `deploy` section.
 
-use swarm_api::{AutoUpdate, ServiceSpec, auto_update};
+use swarm_api::service::auto_update;
+use swarm_api::{AutoUpdate, ServiceSpec};
 
 use super::Converter;
 use crate::diagnostic::Diagnostic;

@@ -1,7 +1,8 @@
 //! Conversion of the service-level keys that tune a task's cgroup: swap, CPU scheduling and block
 //! I/O.
 
-use swarm_api::{BlockDeviceLimits, CgroupOptions, Resources, TaskSpec, duration};
+use swarm_api::text::duration;
+use swarm_api::{BlockDeviceLimits, CgroupOptions, Resources, TaskSpec};
 
 use super::Converter;
 use crate::diagnostic::Diagnostic;

@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use swarm_api::app_armor_options::Mode as AppArmorMode;
+use swarm_api::container::userns;
 use swarm_api::seccomp_options::Mode as SeccompMode;
+use swarm_api::text::duration;
 use swarm_api::{
-    ContainerSpec, DnsConfig, HostAccess, Privileges, PullPolicy, Ulimit, Userns, duration, limits,
-    userns,
+    ContainerSpec, DnsConfig, HostAccess, Privileges, PullPolicy, Ulimit, Userns, limits,
 };
 use swarm_reference::ImageRef;
 use swarm_spec::hosts;
@@ -138,7 +139,7 @@ impl<'a> Converter<'a> {
         if let Some(view) = service.get("runtime")
             && let Ok(name) = view.str()
         {
-            container.runtime = swarm_api::runtime::canonical(name).to_owned();
+            container.runtime = swarm_api::container::runtime::canonical(name).to_owned();
         }
     }
 

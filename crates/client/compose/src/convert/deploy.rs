@@ -1,10 +1,12 @@
 //! Conversion of `deploy` (replicas, placement and update policy) and the related service-level
 //! keys `restart`, `scale` and `platform`.
 
+use swarm_api::service::constraint;
+use swarm_api::service::constraint::Constraint;
 use swarm_api::{
     EndpointMode, FailureAction, GlobalJobMode, GlobalMode, Placement, PlacementPreference,
     Platform, ReplicatedJobMode, ReplicatedMode, RestartCondition, RestartPolicy, UpdateConfig,
-    UpdateOrder, constraint, constraint::Constraint, limits, service_spec::Mode,
+    UpdateOrder, limits, service_spec::Mode,
 };
 
 use super::Converter;

@@ -1,7 +1,8 @@
 //! Conversion of devices and GPUs: `devices`, `device_cgroup_rules`, `gpus`, `runtime` and device
 //! reservations.
 
-use swarm_api::{Device, GpuRequest, HostAccess, gpu, host_access, runtime};
+use swarm_api::container::{gpu, host_access, runtime};
+use swarm_api::{Device, GpuRequest, HostAccess};
 
 use super::Converter;
 use crate::diagnostic::Diagnostic;

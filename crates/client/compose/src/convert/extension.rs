@@ -2,9 +2,8 @@
 //! specification. Other tools ignore these keys, so files remain portable. The managers validate
 //! the values.
 
-use swarm_api::{
-    Autoscale, Concurrency, Schedule, ServiceSpec, docker_socket, limits, service_spec::Mode,
-};
+use swarm_api::container::docker_socket;
+use swarm_api::{Autoscale, Concurrency, Schedule, ServiceSpec, limits, service_spec::Mode};
 
 use super::Converter;
 use crate::diagnostic::Diagnostic;

@@ -1,8 +1,8 @@
 //! Conversion of top-level secrets and configs and of service references to them.
 
+use swarm_api::service::defaults;
 use swarm_api::{
-    ConfigReference, ConfigSpec, EnvTarget, FileTarget, SecretReference, SecretSpec, defaults,
-    limits, name,
+    ConfigReference, ConfigSpec, EnvTarget, FileTarget, SecretReference, SecretSpec, limits, name,
 };
 use swarm_template as template;
 

@@ -1,7 +1,7 @@
 //! Conversion of the lifecycle hooks `post_start` and `pre_stop`.
 
 use swarm_api::Hook;
-use swarm_api::hook::MAX_HOOKS;
+use swarm_api::container::hook::MAX_HOOKS;
 
 use super::Converter;
 use crate::view::View;

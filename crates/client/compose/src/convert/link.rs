@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use swarm_api::mount::Type;
+use swarm_api::container::mount::Type;
 use swarm_api::{ContainerSpec, Dependency, DockerSocket, IpcMode, ServiceSpec};
 
 use super::{Converter, service_name};

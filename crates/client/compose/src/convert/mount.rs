@@ -1,7 +1,8 @@
 //! Conversion of service mounts: `volumes` in long syntax, and `tmpfs`.
 
-use swarm_api::mount::Type;
-use swarm_api::{Mount, docker_socket};
+use swarm_api::Mount;
+use swarm_api::container::docker_socket;
+use swarm_api::container::mount::Type;
 use swarm_reference::ImageRef;
 use swarm_spec::mount::{check_options, check_tmpfs_option, parse_csv};
 use swarm_template as template;

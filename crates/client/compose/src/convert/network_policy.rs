@@ -4,7 +4,8 @@
 //! Other keys treat a null value as absent. Here that would lift a restriction when its last entry
 //! is commented out, so it is an error.
 
-use swarm_api::{NetworkPolicy, NetworkRules, port};
+use swarm_api::network::port;
+use swarm_api::{NetworkPolicy, NetworkRules};
 use swarm_network_policy::{Direction, Selector};
 
 use super::{Converter, service_name};

@@ -1,6 +1,7 @@
 //! Conversion of published ports.
 
-use swarm_api::{PortConfig, port};
+use swarm_api::PortConfig;
+use swarm_api::network::port;
 
 use super::{Converter, network_policy};
 use crate::diagnostic::{Diagnostic, Position, Report};

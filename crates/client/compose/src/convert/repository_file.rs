@@ -7,10 +7,10 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use swarm_api::mount::Type;
+use swarm_api::container::mount::Type;
+use swarm_api::service::defaults;
 use swarm_api::{
-    Annotations, ConfigReference, ConfigSpec, ContainerSpec, FileTarget, Mount, defaults, id,
-    limits,
+    Annotations, ConfigReference, ConfigSpec, ContainerSpec, FileTarget, Mount, id, limits,
 };
 
 use super::Converter;

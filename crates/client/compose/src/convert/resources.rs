@@ -1,6 +1,6 @@
 //! Conversion of `deploy.resources` and the equivalent service-level keys, such as `mem_limit`.
 
-use swarm_api::cgroup::quota_to_nano_cpus;
+use swarm_api::container::cgroup::quota_to_nano_cpus;
 use swarm_api::{GenericResource, ResourceRequirements, Resources};
 use swarm_spec::resource;
 

@@ -1,7 +1,7 @@
 //! Conversion of `x-http`: a route in the syntax of `--route`, or a list of routes in that syntax
 //! or as maps.
 
-use swarm_api::route::{ISSUERS, PATH_MATCHES, PROTOCOLS, SCHEMES};
+use swarm_api::ingress::route::{ISSUERS, PATH_MATCHES, PROTOCOLS, SCHEMES};
 use swarm_api::{
     HttpBasicAuth, HttpForwardAuth, HttpMaintenance, HttpMiddleware, HttpRateLimit, HttpRedirect,
     HttpRoute, HttpSignIn, RouteCertificate, ServiceSpec,

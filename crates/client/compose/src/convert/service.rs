@@ -121,7 +121,7 @@ impl<'a> Converter<'a> {
         self.add_implied_dependencies(view, &mut spec);
         self.apply_extensions(&deploy, &mut spec);
         self.apply_routes(view, &deploy, &mut spec);
-        if let Err(error) = swarm_api::static_address::validate(&spec) {
+        if let Err(error) = swarm_api::network::static_address::validate(&spec) {
             self.report_error(entry, view, error);
         }
         self.apply_auto_update(view, &mut spec);

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use swarm_api::env_secret::EnvSecretError;
+use swarm_api::container::env_secret::EnvSecretError;
 use swarm_api::{Annotations, EnvTarget, SecretReference, SecretSpec, SopsSource};
 use swarm_spec::sops;
 

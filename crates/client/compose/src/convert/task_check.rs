@@ -1,6 +1,7 @@
 //! Conversion of `x-checks`.
 
-use swarm_api::{TaskCheck, task_check};
+use swarm_api::TaskCheck;
+use swarm_api::service::task_check;
 
 use super::Converter;
 use crate::view::View;

@@ -1,6 +1,6 @@
 //! Normalizes short volume syntax such as `data:/data:ro`.
 
-use swarm_api::mount::Type;
+use swarm_api::container::mount::Type;
 
 use super::{Normalizer, build_map, expand_strings};
 use crate::diagnostic::Diagnostic;

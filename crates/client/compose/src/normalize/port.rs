@@ -1,6 +1,6 @@
 //! Normalizes short port syntax such as `8080:80/udp`. A range expands to one item per port.
 
-use swarm_api::port;
+use swarm_api::network::port;
 
 use super::{Normalizer, build_map, expand_strings};
 use crate::diagnostic::Diagnostic;

@@ -1,6 +1,6 @@
 //! Tests for converting service keys to specs.
 
-use swarm_api::mount::Type;
+use swarm_api::container::mount::Type;
 use swarm_api::service_spec::Mode;
 use swarm_api::{
     Concurrency, DependencyCondition, Mount, ReplicatedJobMode, ReplicatedMode, RestartCondition,
@@ -132,7 +132,14 @@ fn converts_all_port_forms() {
         let ports = service_spec(lines).endpoint.unwrap().ports;
         let actual: Vec<_> = ports
             .iter()
-            .map(|p| (p.published, p.target, swarm_api::port::protocol_name(p.protocol()), p.mode))
+            .map(|p| {
+                (
+                    p.published,
+                    p.target,
+                    swarm_api::network::port::protocol_name(p.protocol()),
+                    p.mode,
+                )
+            })
             .collect();
         assert_eq!(actual, expected, "{lines}");
     }

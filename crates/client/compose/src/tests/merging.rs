@@ -112,7 +112,7 @@ fn long_syntax_port_overrides_short_syntax_port() {
     ];
     let stack = load(&documents.map(|text| Source::Stdin(text.into())), &BTreeMap::new(), "s");
     let ports = first_service_spec(stack.unwrap()).endpoint.unwrap().ports;
-    let modes: Vec<_> = ports.iter().map(swarm_api::port::mode_name).collect();
+    let modes: Vec<_> = ports.iter().map(swarm_api::network::port::mode_name).collect();
     assert_eq!(modes, ["host"]);
 }
 

@@ -5,10 +5,9 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use clap::{ArgGroup, Args, Subcommand};
 use swarm_api::dns_provider::Kind;
+use swarm_api::text::duration;
 use swarm_api::time::to_proto;
-use swarm_api::{
-    CloudflareProvider, DnsProvider, HookProvider, Rfc2136Provider, TsigAlgorithm, duration,
-};
+use swarm_api::{CloudflareProvider, DnsProvider, HookProvider, Rfc2136Provider, TsigAlgorithm};
 use swarm_rpc::{RemoveDnsProviderRequest, SetDnsProviderRequest};
 
 use crate::client::{Client, call};

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result};
 use clap::Args;
-use swarm_api::certificate::{LETS_ENCRYPT, LETS_ENCRYPT_STAGING};
+use swarm_api::ingress::certificate::{LETS_ENCRYPT, LETS_ENCRYPT_STAGING};
 use swarm_api::{AcmeAccount, AcmeChallenge};
 use swarm_rpc::EnableAcmeRequest;
 

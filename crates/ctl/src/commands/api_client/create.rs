@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
-use swarm_api::duration::parse_with_days;
+use swarm_api::text::duration::parse_with_days;
 use swarm_api::time::to_proto;
 use swarm_ca::new_csr;
 use swarm_client::config::context::{Context, TlsFiles};

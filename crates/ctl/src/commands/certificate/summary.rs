@@ -1,7 +1,8 @@
 //! Looks up certificates.
 
 use anyhow::{Context, Result, ensure};
-use swarm_api::{Certificate, CertificateStatus, certificate};
+use swarm_api::ingress::certificate;
+use swarm_api::{Certificate, CertificateStatus};
 use swarm_rpc::ListCertificatesRequest;
 use swarm_spec::route;
 

@@ -34,7 +34,7 @@ pub struct CaFlags {
     #[arg(long, value_name = "FILE")]
     ca_key: Option<String>,
     /// Lifetime of new node certificates
-    #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
+    #[arg(long, value_name = "DURATION", value_parser = swarm_api::text::duration::parse)]
     cert_expiry: Option<Duration>,
     #[arg(long, hide = true)]
     external_ca: Vec<String>,

@@ -12,7 +12,7 @@ use std::time::SystemTime;
 use anyhow::Result;
 use clap::Args;
 use swarm_api::Problem;
-use swarm_api::sanitize::escape_control;
+use swarm_api::text::sanitize::escape_control;
 use swarm_client::doctor::{DIAGNOSIS_TIMEOUT, Diagnosis, TaskErrors, format_counts, is_healthy};
 use swarm_rpc::{DiagnoseResponse, ListProblemsRequest, NodeDiagnosis};
 use tokio::time::Instant;

@@ -5,11 +5,9 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::Args;
 use futures::future::join;
-use swarm_api::size::format_binary;
-use swarm_api::{
-    Cluster, ClusterSpec, DockerSocket, HttpSettings, NodeRole, RemoteAccess, Userns,
-    docker_socket, userns,
-};
+use swarm_api::container::{docker_socket, userns};
+use swarm_api::text::size::format_binary;
+use swarm_api::{Cluster, ClusterSpec, DockerSocket, HttpSettings, NodeRole, RemoteAccess, Userns};
 use swarm_client::engine::{Document, Engine};
 use swarm_docker_types::system::info::Info;
 use swarm_rpc::{GetClusterRequest, InfoResponse, LocalState};

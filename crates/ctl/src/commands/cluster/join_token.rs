@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
+use swarm_api::text::duration;
 use swarm_api::time::to_proto;
-use swarm_api::{Cluster, NodeRole, duration};
+use swarm_api::{Cluster, NodeRole};
 use swarm_ca::JoinToken;
 use swarm_rpc::CreateJoinTokenRequest;
 

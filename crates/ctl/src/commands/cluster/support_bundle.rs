@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::Args;
 use futures::{StreamExt, stream};
-use swarm_api::sanitize::{error_message, escape_single_line};
+use swarm_api::text::sanitize::{error_message, escape_single_line};
 use swarm_client::engine::Engine;
 use swarm_docker_types::support::{Member, Report, Section};
 use tokio::time::timeout;
@@ -77,7 +77,7 @@ async fn collect(
     let mut cluster = fetch(client, None, Section::Cluster).await?;
     let members = select(std::mem::take(&mut cluster.nodes), &local, references)?;
 
-    let version = swarm_api::version::binary();
+    let version = swarm_api::cluster::version::binary();
     let hostname = &local.hostname;
     let mut summary = vec![format!("Collected by swarmctl {version} through {hostname}.")];
     if cluster.files.is_empty() {

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use clap::{Args, ValueEnum};
-use swarm_api::{
-    AutoSnapshots, ClusterSpec, DockerSocket, PlacementStrategy, Userns, docker_socket, duration,
-    floating_address, userns,
-};
+use swarm_api::container::{docker_socket, userns};
+use swarm_api::network::floating_address;
+use swarm_api::text::duration;
+use swarm_api::{AutoSnapshots, ClusterSpec, DockerSocket, PlacementStrategy, Userns};
 
 use super::edit::update_cluster;
 use super::http_flags::HttpFlags;
@@ -45,17 +45,17 @@ pub struct SpecFlags {
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
     task_history_limit: Option<i64>,
     /// Dispatcher heartbeat period (default: 1s)
-    #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
+    #[arg(long, value_name = "DURATION", value_parser = swarm_api::text::duration::parse)]
     dispatcher_heartbeat: Option<Duration>,
     /// Lifetime of node certificates (default: 2160h)
-    #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
+    #[arg(long, value_name = "DURATION", value_parser = swarm_api::text::duration::parse)]
     cert_expiry: Option<Duration>,
     /// Target number of reachable managers; failed managers are replaced by nodes labeled
     /// swarm.spare-manager=true (0 to disable)
     #[arg(long, value_name = "N")]
     spare_managers: Option<u64>,
     /// Time before an unreachable manager is replaced (default: 10m)
-    #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
+    #[arg(long, value_name = "DURATION", value_parser = swarm_api::text::duration::parse)]
     spare_after: Option<Duration>,
     /// Placement strategy for tasks that reserve CPU or memory: "spread" selects the node with the
     /// fewest tasks, "binpack" the fullest node with enough capacity (default: spread)
@@ -120,7 +120,7 @@ pub struct SpecFlags {
     autolock: Option<bool>,
     /// Interval between automatic snapshots in each manager's state directory (0 to disable,
     /// default: 6h)
-    #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
+    #[arg(long, value_name = "DURATION", value_parser = swarm_api::text::duration::parse)]
     auto_snapshot_interval: Option<Duration>,
     /// Number of automatic snapshots to retain (default: 8)
     #[arg(long, value_name = "N")]

@@ -7,7 +7,7 @@ use anyhow::Result;
 use clap::Args;
 use prost_types::Timestamp;
 use serde_json::Value;
-use swarm_api::size::format_decimal;
+use swarm_api::text::size::format_decimal;
 use swarm_docker_types::container::{ContainerSummary, MountPoint};
 use swarm_docker_types::display::container_ports;
 use swarm_docker_types::time::{human_duration, rfc3339};

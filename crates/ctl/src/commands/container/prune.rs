@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use clap::Args;
-use swarm_api::size::format_decimal;
+use swarm_api::text::size::format_decimal;
 use swarm_spec::filter::{Filter, FilterSet};
 
 use super::resolve::NodeFlag;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use clap::Args;
 use futures::{StreamExt, stream};
-use swarm_api::size::{format_binary, format_decimal};
+use swarm_api::text::size::{format_binary, format_decimal};
 use swarm_docker_types::container::stats::{CpuStats, Stats};
 use tokio::time::sleep;
 

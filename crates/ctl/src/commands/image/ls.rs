@@ -5,7 +5,7 @@ use std::time::SystemTime;
 use anyhow::{Result, bail};
 use clap::Args;
 use prost_types::Timestamp;
-use swarm_api::size::format_decimal;
+use swarm_api::text::size::format_decimal;
 use swarm_docker_types::display::format_ago;
 use swarm_docker_types::image::ImageSummary;
 use swarm_docker_types::time::rfc3339;

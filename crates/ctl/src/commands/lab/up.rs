@@ -55,7 +55,7 @@ impl UpFlags {
             "lab {name:?} already exists with the namespace driver: select another --name"
         );
 
-        let default_image = DockerOptions::default_image(swarm_api::version::binary());
+        let default_image = DockerOptions::default_image(swarm_api::cluster::version::binary());
         Ok(DockerOptions {
             name,
             managers: self.managers,

@@ -23,7 +23,7 @@ pub struct ApplyFlags {
     choices: ChoiceFlags,
     /// Time for the tasks of a stack to become ready, after which it returns to Docker (default:
     /// 5m)
-    #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
+    #[arg(long, value_name = "DURATION", value_parser = swarm_api::text::duration::parse)]
     timeout: Option<Duration>,
     /// Overwrite the changes that were made on Docker since the move began
     #[arg(long)]

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Error, Result, anyhow};
 use clap::Args;
-use swarm_api::sanitize::escape_single_line;
+use swarm_api::text::sanitize::escape_single_line;
 use swarm_api::{MigrationSide, MigrationStep};
 use swarm_client::migration::{describe_location, describe_state};
 use swarm_rpc::{GetMigrationStatusRequest, StackLocation};

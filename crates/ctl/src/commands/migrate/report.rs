@@ -1,8 +1,8 @@
 //! Formats a plan. Its names and messages come from Docker, so none of them can start a line.
 
 use serde_json::Value;
-use swarm_api::sanitize::escape_single_line;
-use swarm_api::size::format_decimal;
+use swarm_api::text::sanitize::escape_single_line;
+use swarm_api::text::size::format_decimal;
 use swarm_rpc::migration_finding::Kind;
 use swarm_rpc::{MigrationFinding, MigrationPlan, StackPlan};
 

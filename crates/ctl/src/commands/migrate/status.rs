@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use clap::Args;
-use swarm_api::sanitize::escape_single_line;
+use swarm_api::text::sanitize::escape_single_line;
 use swarm_client::migration::{describe_details, describe_location, describe_state};
 use swarm_rpc::{GetMigrationStatusRequest, StackLocation};
 

@@ -3,7 +3,7 @@
 use anyhow::Result;
 use clap::Args;
 use swarm_api::MigrationSide;
-use swarm_api::sanitize::escape_single_line;
+use swarm_api::text::sanitize::escape_single_line;
 use swarm_rpc::UndoMigrationRequest;
 
 use super::progress::DetachFlag;

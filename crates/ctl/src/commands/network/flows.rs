@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow};
 use clap::Args;
-use swarm_api::duration;
 use swarm_api::stack::strip_prefix;
+use swarm_api::text::duration;
 use swarm_api::time::to_proto;
 use swarm_rpc::{ListFlowsRequest, ListFlowsResponse, NetworkFlow, SuggestedPolicy, SuggestedRule};
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Error, Result, anyhow};
 use clap::Args;
-use swarm_api::nat::UNENCRYPTED_ACROSS_NAT;
+use swarm_api::network::nat::UNENCRYPTED_ACROSS_NAT;
 use swarm_api::object::Stored;
 use swarm_api::time::to_std;
 use swarm_api::{Network, NetworkDiagnosis, NetworkProbeResult, Node, PeerPath};

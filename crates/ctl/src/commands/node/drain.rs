@@ -87,7 +87,7 @@ async fn poll_until_drained(client: &Client, node: &str, timeout: Duration) -> R
             bail!("draining node {node} is blocked (continuing in the background): {last_status}");
         }
         if !timeout.is_zero() && started.elapsed() >= timeout {
-            let limit = swarm_api::duration::format(timeout);
+            let limit = swarm_api::text::duration::format(timeout);
             bail!(
                 "timed out after {limit} draining node {node} (continuing in the background): \
                  {last_status}"

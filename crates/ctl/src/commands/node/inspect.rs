@@ -74,7 +74,8 @@ fn format_node(node: &Node, others: &[Node]) -> String {
     let description = node.description.clone().unwrap_or_default();
     let platform = description.platform.unwrap_or_default();
     let resources = description.resources.unwrap_or_default();
-    let memory = swarm_api::size::format_binary(u64::try_from(resources.memory_bytes).unwrap_or(0));
+    let memory =
+        swarm_api::text::size::format_binary(u64::try_from(resources.memory_bytes).unwrap_or(0));
 
     let mut lines =
         vec![format!("ID:\t\t\t{}", node.id), format!("Hostname:\t\t{}", node.hostname())];

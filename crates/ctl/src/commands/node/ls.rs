@@ -97,7 +97,7 @@ fn format_skew(milliseconds: i64) -> String {
     }
 
     let sign = if milliseconds > 0 { '+' } else { '-' };
-    format!("{sign}{}", swarm_api::duration::format(Duration::from_secs(seconds)))
+    format!("{sign}{}", swarm_api::text::duration::format(Duration::from_secs(seconds)))
 }
 
 /// Returns the TLS status of the node: `Ready` if its certificate was issued by the root CA with

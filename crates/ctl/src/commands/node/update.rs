@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use clap::Args;
-use swarm_api::constraint::LABEL_PREFIXES;
+use swarm_api::service::constraint::LABEL_PREFIXES;
 use swarm_api::{NodeAvailability, NodeRole, NodeSpec};
 
 use super::{drain, update_spec};
@@ -38,7 +38,7 @@ pub struct UpdateFlags {
     wait: bool,
     /// Maximum time to wait (0s to wait indefinitely)
     #[arg(long, value_name = "DURATION", default_value = "0s", requires = "wait",
-          value_parser = swarm_api::duration::parse)]
+          value_parser = swarm_api::text::duration::parse)]
     timeout: Duration,
     #[command(flatten)]
     accept: AcceptFlag,

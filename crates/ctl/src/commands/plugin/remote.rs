@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, bail};
 use hyper::Request;
 use swarm_api::RegistryAuth;
-use swarm_api::sanitize::escape_single_line;
+use swarm_api::text::sanitize::escape_single_line;
 use swarm_client::engine::{Engine, Query, api_path, empty_body, read_json, with_json};
 use swarm_docker_types::plugin::PluginPrivilege;
 use swarm_reference::ImageRef;

@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::{ArgGroup, Args, Subcommand};
-use swarm_api::duration::parse_with_days;
+use swarm_api::text::duration;
+use swarm_api::text::duration::parse_with_days;
 use swarm_api::time::{to_proto, to_std};
-use swarm_api::{RegistryRetention, RetentionRule, duration};
+use swarm_api::{RegistryRetention, RetentionRule};
 use swarm_rpc::{
     GetClusterRequest, RemoveRetentionRuleRequest, SetRetentionRuleRequest,
     SetRetentionScheduleRequest,

@@ -83,7 +83,7 @@ impl ServiceFlags {
 #[cfg(test)]
 mod tests {
     use clap::Parser;
-    use swarm_api::mount::Type;
+    use swarm_api::container::mount::Type;
 
     use super::*;
 

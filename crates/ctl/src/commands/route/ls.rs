@@ -3,7 +3,7 @@
 use anyhow::Result;
 use clap::Args;
 use swarm_api::RouteStatus;
-use swarm_api::route::{PROTOCOLS, SCHEMES, name_of};
+use swarm_api::ingress::route::{PROTOCOLS, SCHEMES, name_of};
 use swarm_rpc::ListRoutesRequest;
 
 use super::describe_certificate;

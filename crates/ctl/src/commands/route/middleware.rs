@@ -1,6 +1,7 @@
 //! Formats the middleware of a route with the option names of `--route`.
 
-use swarm_api::{HttpBasicAuth, HttpMiddleware, duration, size, time};
+use swarm_api::text::{duration, size};
+use swarm_api::{HttpBasicAuth, HttpMiddleware, time};
 
 /// Options as `KEY=VALUE`. An option with an empty value is omitted.
 #[derive(Default)]

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Result;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
-use swarm_api::scanner::NO_DATABASE;
+use swarm_api::image::scanner::NO_DATABASE;
 use swarm_rpc::scanner_tool_source::Source;
 use swarm_rpc::{ScannerToolSource, SetupScannerRequest};
 

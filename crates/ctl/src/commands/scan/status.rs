@@ -4,8 +4,8 @@ use std::time::SystemTime;
 
 use anyhow::{Context, Result};
 use clap::Args;
-use swarm_api::sanitize::escape_single_line;
-use swarm_api::scanner::{NO_DATABASE, NOT_SET_UP};
+use swarm_api::image::scanner::{NO_DATABASE, NOT_SET_UP};
+use swarm_api::text::sanitize::escape_single_line;
 use swarm_api::{ScanDatabase, ScannerConfig, ScannerTool};
 use swarm_docker_types::display::format_ago;
 use swarm_docker_types::time::rfc3339;

@@ -5,7 +5,7 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 use futures::StreamExt;
 use swarm_api::ScannerFile;
-use swarm_api::scanner::CHUNK_SIZE;
+use swarm_api::image::scanner::CHUNK_SIZE;
 use swarm_rpc::ScannerChunk;
 use tokio::fs::File;
 use tokio_util::io::ReaderStream;

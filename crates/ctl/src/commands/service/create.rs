@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, bail};
 use clap::{Args, ValueEnum};
-use swarm_api::constraint::Constraint;
+use swarm_api::service::constraint::Constraint;
 use swarm_api::{
     Annotations, ContainerSpec, DnsConfig, GlobalJobMode, GlobalMode, Mount, Placement,
     ReplicatedJobMode, ReplicatedMode, ServiceSpec, TaskSpec, service_spec,

@@ -96,7 +96,7 @@ pub struct SharedFlags {
     lb_policy: Option<LbPolicy>,
     /// Reset TCP connections to the service after this idle time, e.g. 2h30m (0 for the default of
     /// 5 days)
-    #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
+    #[arg(long, value_name = "DURATION", value_parser = swarm_api::text::duration::parse)]
     idle_timeout: Option<Duration>,
     #[command(flatten)]
     network_policy: network_policy::NetworkPolicyFlags,

@@ -4,7 +4,7 @@ use std::time::SystemTime;
 
 use anyhow::Result;
 use clap::Args;
-use swarm_api::gitops::short_commit;
+use swarm_api::stack::gitops::short_commit;
 use swarm_api::time::UnixTime;
 use swarm_api::{DeployOutcome, Service};
 use swarm_docker_types::display::{format_ago, without_digest};
@@ -73,7 +73,7 @@ fn rows(service: &Service, current: Option<&DeployOutcome>, now: SystemTime) -> 
             .set("Author", version.author)
             .set("Commit", version.commit)
             .set("_Commit", short_commit(version.commit))
-            .set("Duration", duration.map(swarm_api::duration::format).unwrap_or_default())
+            .set("Duration", duration.map(swarm_api::text::duration::format).unwrap_or_default())
             .set("Image", without_digest(image))
             .set("Digest", image.split_once('@').map_or("", |(_, digest)| digest))
             .set("Result", outcome.map_or("", |outcome| outcome.result().as_str()))

@@ -2,7 +2,7 @@
 //! image.
 
 use anyhow::{Result, anyhow};
-use swarm_api::mount::Type;
+use swarm_api::container::mount::Type;
 use swarm_api::{Mount, ServiceSpec};
 use swarm_client::image::{Lookup, is_deployed, look_up};
 pub use swarm_client::image::{PinnedImage, add_default_tag, image_mut, resolve_local};

@@ -168,7 +168,7 @@ fn write_network_policy(out: &mut PrettyOutput, service: &Service) {
 }
 
 fn write_routes(out: &mut PrettyOutput, service: &Service) {
-    let routes = swarm_api::route::effective_routes(service);
+    let routes = swarm_api::ingress::route::effective_routes(service);
     if !routes.is_empty() {
         out.0.push("Routes:".into());
     }
@@ -217,7 +217,7 @@ fn write_job(out: &mut PrettyOutput, service: &Service) {
         let policy = concurrency(schedule.concurrency());
         out.line("Schedule", format!("{} {zone} (concurrency: {policy})", schedule.cron));
         if let Some(limit) = schedule.time_limit() {
-            out.line(" Time Limit", swarm_api::duration::format(limit));
+            out.line(" Time Limit", swarm_api::text::duration::format(limit));
         }
     }
 
@@ -271,7 +271,7 @@ fn write_update_config(out: &mut PrettyOutput, title: &str, config: Option<&Upda
 }
 
 fn format_duration(duration: Option<&prost_types::Duration>) -> String {
-    swarm_api::duration::format(duration.map(swarm_api::time::to_std).unwrap_or_default())
+    swarm_api::text::duration::format(duration.map(swarm_api::time::to_std).unwrap_or_default())
 }
 
 fn write_container(out: &mut PrettyOutput, container: &ContainerSpec) {
@@ -297,7 +297,8 @@ fn write_container(out: &mut PrettyOutput, container: &ContainerSpec) {
     }
     for mount in &container.mounts {
         let kind = mount.r#type().as_str();
-        let is_read_only = mount.read_only || mount.r#type() == swarm_api::mount::Type::Image;
+        let is_read_only =
+            mount.read_only || mount.r#type() == swarm_api::container::mount::Type::Image;
         let access = if is_read_only { " (read-only)" } else { "" };
         out.0.push(format!(" {} -> {} ({kind}){access}", mount.source, mount.target));
     }
@@ -326,7 +327,7 @@ fn write_resources(out: &mut PrettyOutput, title: &str, resources: Option<&Resou
         out.line("  CPU", resources.nano_cpus as f64 / 1e9);
     }
     if let Ok(bytes @ 1..) = u64::try_from(resources.memory_bytes) {
-        out.line("  Memory", swarm_api::size::format_binary(bytes));
+        out.line("  Memory", swarm_api::text::size::format_binary(bytes));
     }
     if resources.pids > 0 {
         out.line("  PIDs", resources.pids);
@@ -353,12 +354,12 @@ fn write_endpoint(out: &mut PrettyOutput, service: &Service) {
         out.0.push("Ports:".into());
     }
     for port in ports {
-        let protocol = swarm_api::port::protocol_name(port.protocol());
-        let mode = swarm_api::port::mode_name(port);
+        let protocol = swarm_api::network::port::protocol_name(port.protocol());
+        let mode = swarm_api::network::port::mode_name(port);
         let address = if port.host_ip.is_empty() {
             String::new()
         } else {
-            format!("{}:", swarm_api::port::format_host(&port.host_ip))
+            format!("{}:", swarm_api::network::port::format_host(&port.host_ip))
         };
         let proxy = if port.proxy { ", PROXY v2" } else { "" };
         let mapping = format!("{address}{} -> {}/{protocol}", port.published, port.target);

@@ -110,7 +110,7 @@ pub fn format_replicas(service: &Service, counts: Option<&ServiceCounts>) -> Str
     if service.is_sleeping() {
         text += " (sleeping)";
     }
-    if let Some(split) = swarm_api::canary::traffic_split(service) {
+    if let Some(split) = swarm_api::service::canary::traffic_split(service) {
         let paused = if service.is_update_paused() { ", paused" } else { "" };
         text += &format!(" (canary {}%{paused})", split.percent);
     }

@@ -2,7 +2,7 @@
 
 use anyhow::{Result, bail};
 use clap::Args;
-use swarm_api::constraint::Constraint;
+use swarm_api::service::constraint::Constraint;
 use swarm_api::{
     ContainerSpec, DnsConfig, Mount, Placement, RegistryAuth, Service, ServiceSpec, TaskSpec,
 };

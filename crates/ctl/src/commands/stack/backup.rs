@@ -2,8 +2,8 @@
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
-use swarm_api::size::format_decimal;
 use swarm_api::snapshot_ref::Cause;
+use swarm_api::text::size::format_decimal;
 use swarm_api::{Backup, SnapshotRef, id};
 use swarm_docker_types::time::rfc3339;
 use swarm_rpc::{BackupStackRequest, ListStackBackupsRequest, RemoveStackSnapshotRequest};

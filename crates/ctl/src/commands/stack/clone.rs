@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use clap::Args;
-use swarm_api::stack_clone::{Allowance, parent_among};
+use swarm_api::stack::stack_clone::{Allowance, parent_among};
 use swarm_api::{ClientRole, CloneHost, CloneScrub, CloneSpec, time};
 use swarm_client::clone::{self, CloneError, Step};
 use swarm_client::stack::StackChange;
@@ -62,7 +62,7 @@ pub struct CloneFlags {
 #[derive(Args, Debug)]
 pub struct CloneOptions {
     /// Remove the clone with its data this long after its latest deployment, such as 12h or 3d
-    #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse_with_days)]
+    #[arg(long, value_name = "DURATION", value_parser = swarm_api::text::duration::parse_with_days)]
     ttl: Option<Duration>,
     /// Serve the routes of the hostname OLD at NEW (repeatable; default: serve no route)
     #[arg(long, value_name = "[OLD=]NEW", value_parser = parse_host)]

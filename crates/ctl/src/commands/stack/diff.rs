@@ -2,8 +2,8 @@
 
 use anyhow::{Result, bail};
 use clap::Args;
-use swarm_api::sanitize::escape_single_line;
 use swarm_api::stack::IMAGE_LABEL;
+use swarm_api::text::sanitize::escape_single_line;
 use swarm_api::{ChangeAction, FieldChange, Kind, ObjectChange, id};
 use swarm_rpc::DiffStackRequest;
 

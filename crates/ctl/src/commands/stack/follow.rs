@@ -25,7 +25,7 @@ pub struct FollowFlags {
     #[arg(long, value_name = "PATH")]
     path: Vec<String>,
     /// Time between polls (default: 5m)
-    #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
+    #[arg(long, value_name = "DURATION", value_parser = swarm_api::text::duration::parse)]
     interval: Option<Duration>,
     /// Compose profile to enable (repeatable)
     #[arg(long, value_name = "PROFILE")]

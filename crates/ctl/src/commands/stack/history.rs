@@ -5,7 +5,7 @@ use std::time::SystemTime;
 use anyhow::Result;
 use clap::Args;
 use swarm_api::StackRevision;
-use swarm_api::gitops::short_commit;
+use swarm_api::stack::gitops::short_commit;
 use swarm_docker_types::display::format_ago;
 use swarm_rpc::GetStackRequest;
 
@@ -80,7 +80,10 @@ fn row(revision: &StackRevision, now: SystemTime) -> Record {
         .set("Result", revision.result().as_str())
         .set("Reason", revision.reason())
         .set("Verified", revision.outcome.as_ref().map_or("", |outcome| &outcome.verified))
-        .set("Duration", revision.duration().map(swarm_api::duration::format).unwrap_or_default())
+        .set(
+            "Duration",
+            revision.duration().map(swarm_api::text::duration::format).unwrap_or_default(),
+        )
         .set("Images", &revision.images)
         .set("FailedTask", revision.outcome.as_ref().map_or("", |outcome| &outcome.task_id))
 }

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use clap::Args;
-use swarm_api::gitops::short_commit;
+use swarm_api::stack::gitops::short_commit;
 use swarm_docker_types::time::rfc3339;
 use swarm_rpc::{ListStacksRequest, StackSummary};
 

@@ -6,10 +6,11 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, anyhow, bail, ensure};
 use clap::{Args, Subcommand};
 use serde::Serialize;
-use swarm_api::duration::parse_with_days;
-use swarm_api::policy::PermissionKind;
-use swarm_api::quota::{Resource, UNLIMITED};
-use swarm_api::{PolicyTransition, StackPolicy, StackQuota, duration, size, time};
+use swarm_api::stack::policy::PermissionKind;
+use swarm_api::stack::quota::{Resource, UNLIMITED};
+use swarm_api::text::duration::parse_with_days;
+use swarm_api::text::{duration, size};
+use swarm_api::{PolicyTransition, StackPolicy, StackQuota, time};
 use swarm_rpc::{
     ListStackPoliciesRequest, RemoveStackPolicyRequest, StackPolicyStatus, UpdateStackPolicyRequest,
 };

@@ -5,7 +5,7 @@ use std::sync::OnceLock;
 use anyhow::{Result, bail};
 use clap::Args;
 use swarm_api::RehearsalSpec;
-use swarm_api::stack_clone::Allowance;
+use swarm_api::stack::stack_clone::Allowance;
 use swarm_client::clone::{self, Step};
 use swarm_rpc::ApplyStackRequest;
 

@@ -32,7 +32,7 @@ pub struct RmFlags {
     detach: Option<bool>,
     /// Maximum time to wait for the tasks to stop (0s to wait indefinitely; default: the longest
     /// stop grace period plus 1m)
-    #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
+    #[arg(long, value_name = "DURATION", value_parser = swarm_api::text::duration::parse)]
     timeout: Option<Duration>,
     /// Also delete the stack's managed volumes, and the secrets, configs, variables and history
     /// that are otherwise kept for its data
@@ -108,7 +108,7 @@ impl RmFlags {
                 };
                 bail!(
                     "stack was removed, but {tasks} after {}: check that these nodes are up: {}",
-                    swarm_api::duration::format(timeout),
+                    swarm_api::text::duration::format(timeout),
                     node_names(client, &remaining).await?
                 );
             }
@@ -195,7 +195,7 @@ fn waiting_message(tasks: &[Task]) -> String {
     }
 
     let labels = services.into_iter().map(|(name, grace)| {
-        format!("{name} (stop grace period {})", swarm_api::duration::format(grace))
+        format!("{name} (stop grace period {})", swarm_api::text::duration::format(grace))
     });
     let count = match tasks.len() {
         1 => "1 task".to_owned(),

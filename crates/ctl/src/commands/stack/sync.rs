@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use clap::Args;
-use swarm_api::gitops::short_commit;
-use swarm_api::policy::{Permission, PermissionKind, grant_command};
+use swarm_api::stack::gitops::short_commit;
+use swarm_api::stack::policy::{Permission, PermissionKind, grant_command};
 use swarm_api::{FollowStatus, Kind, Service, StackFollow, SyncState};
 use swarm_client::rollout::WaitTarget;
 use swarm_client::watch::{Watch, select_all};
@@ -270,7 +270,8 @@ fn report(stack: &str, status: &FollowStatus) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use swarm_api::{Annotations, ReplicatedJobMode, ServiceSpec, one_off, service_spec};
+    use swarm_api::service::one_off;
+    use swarm_api::{Annotations, ReplicatedJobMode, ServiceSpec, service_spec};
 
     use super::*;
 

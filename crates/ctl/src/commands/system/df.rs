@@ -4,7 +4,7 @@ mod verbose;
 
 use anyhow::Result;
 use clap::Args;
-use swarm_api::size::format_decimal;
+use swarm_api::text::size::format_decimal;
 use swarm_docker_types::image::ImageSummary;
 use swarm_docker_types::system::DiskUsage;
 

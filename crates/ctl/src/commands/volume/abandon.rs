@@ -5,7 +5,7 @@ use std::time::SystemTime;
 use anyhow::{Context, Result, bail};
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
-use swarm_api::size::format_decimal;
+use swarm_api::text::size::format_decimal;
 use swarm_docker_types::display::format_ago;
 use swarm_rpc::{AbandonVolumeRequest, VolumeSummary};
 

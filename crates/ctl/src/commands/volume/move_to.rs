@@ -3,7 +3,7 @@
 use anyhow::Result;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
-use swarm_api::size::parse_ram;
+use swarm_api::text::size::parse_ram;
 use swarm_rpc::MoveVolumeRequest;
 
 use super::operation::DetachFlag;

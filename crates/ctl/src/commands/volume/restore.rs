@@ -5,7 +5,7 @@ use std::time::SystemTime;
 use anyhow::Result;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
-use swarm_api::size::format_decimal;
+use swarm_api::text::size::format_decimal;
 use swarm_api::{BackupConsistency, id};
 use swarm_rpc::{ListVolumesRequest, RestoreVolumeRequest};
 

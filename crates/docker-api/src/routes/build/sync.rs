@@ -10,7 +10,7 @@ use std::io;
 use axum::extract::{Request, State};
 use axum::response::Response;
 use futures::TryStreamExt;
-use swarm_api::size::format_decimal;
+use swarm_api::text::size::format_decimal;
 use swarm_client::build::FileRequest;
 use swarm_docker_types::progress::ProgressMessage;
 use tokio_util::io::{StreamReader, SyncIoBridge};

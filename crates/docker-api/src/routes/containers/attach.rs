@@ -12,7 +12,7 @@ use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt, stream};
-use swarm_api::sanitize;
+use swarm_api::text::sanitize;
 use swarm_engine::{Attachment, ContainerState, LogOptions, LogStream, Output};
 use swarm_spec::detach_keys::DetachKeys;
 

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use swarm_api::docker_socket;
+use swarm_api::container::docker_socket;
 use swarm_docker_types::container::MountPoint;
 use swarm_engine::volume::is_local_driver;
 use swarm_engine::{

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::sync::{Arc, OnceLock};
 
-use swarm_api::{Network, PortConfig, TASK_LABEL, Task, port};
+use swarm_api::network::port;
+use swarm_api::{Network, PortConfig, TASK_LABEL, Task};
 use swarm_docker_types::container::{self as docker, Port};
 use swarm_engine::{ContainerState, NetworkMode, Owner, Phase};
 use swarm_sandbox::network::{

@@ -1,7 +1,8 @@
-//! Applies [`swarm_api::safe_defaults`] to a new standalone container.
+//! Applies [`swarm_api::container::safe_defaults`] to a new standalone container.
 
-use swarm_api::safe_defaults::{NET_RAW, lists_net_raw};
-use swarm_api::{DockerSocket, docker_socket};
+use swarm_api::DockerSocket;
+use swarm_api::container::docker_socket;
+use swarm_api::container::safe_defaults::{NET_RAW, lists_net_raw};
 use swarm_engine::{ContainerSpec, MountKind};
 use swarm_standalone::host_config::NetworkMode;
 

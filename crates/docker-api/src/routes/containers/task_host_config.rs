@@ -1,7 +1,7 @@
 //! `HostConfig` values of task containers, which have no create request to echo.
 
 use swarm_api::Task;
-use swarm_api::mount::Type;
+use swarm_api::container::mount::Type;
 use swarm_docker_types::container::HostConfig;
 use swarm_docker_types::non_empty;
 use swarm_docker_types::spec::mount::Mount;

@@ -13,7 +13,7 @@ use axum::response::{IntoResponse, Response};
 use futures::{StreamExt, stream};
 use parking_lot::Mutex;
 use serde::Serialize;
-use swarm_api::size::format_decimal;
+use swarm_api::text::size::format_decimal;
 use swarm_docker_types::progress::{ProgressDetail, ProgressMessage};
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;

@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 use axum::http::StatusCode;
 use ipnet::{Ipv4Net, Ipv6Net};
-use swarm_api::subnet::MAX_IPV6_PREFIX_LEN;
+use swarm_api::network::subnet::MAX_IPV6_PREFIX_LEN;
 use swarm_api::{Annotations, IpamConfig, NetworkSpec};
 use swarm_docker_types::network::{Ipam, NetworkCreate};
 use swarm_sandbox::network::{ExtraSubnet, NetworkOptions as LocalConfig, NetworkRequest};

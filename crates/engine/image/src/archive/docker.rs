@@ -8,7 +8,8 @@ use super::{
 use crate::config::ConfigFile;
 use crate::error::{ImageError, Result};
 use crate::manifest::{Descriptor, Manifest, OCI_CONFIG};
-use crate::{Inner, Names, NewImage};
+use crate::names::Names;
+use crate::{Inner, NewImage};
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]

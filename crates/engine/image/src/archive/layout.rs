@@ -12,11 +12,12 @@ use super::{
     ArchiveContents, DocumentReader, LayerInfoCache, NamedManifest, blob_name, check_count,
     check_layers, docker,
 };
+use crate::Inner;
 use crate::config::ConfigFile;
 use crate::error::{ImageError, Result};
 use crate::index::MAX_INDEX_ENTRIES;
 use crate::manifest::{Descriptor, Document, Index, Manifest, Platform};
-use crate::{Inner, Names};
+use crate::names::Names;
 
 /// Maximum nesting depth: an index may reference indexes that reference manifests.
 const MAX_DEPTH: usize = 3;

@@ -7,7 +7,7 @@
 
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
-use swarm_api::size::format_decimal;
+use swarm_api::text::size::format_decimal;
 use swarm_api::time::UnixTime;
 use swarm_api::{Backup, Volume, id};
 use swarm_raft_store::View;

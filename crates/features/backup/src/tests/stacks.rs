@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use swarm_api::snapshots::upload_id;
+use swarm_api::stack::snapshots::upload_id;
 use swarm_api::time::UnixTime;
 use swarm_control::testing::stacks::{container, deploy, labeled, shop, web, web_files};
 use tempfile::TempDir;

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use swarm_api::{Service, latency};
+use swarm_api::Service;
+use swarm_api::ingress::latency;
 use swarm_controller::clock::Clock;
 use swarm_controller::{Controller, JobError, Jobs, Next};
 use swarm_dispatcher::traffic::{TrafficCounts, TrafficRecords};

@@ -6,8 +6,9 @@
 
 use std::time::Duration;
 
+use swarm_api::ingress::latency;
 use swarm_api::time::to_proto;
-use swarm_api::{CanaryConfig, CanaryTraffic, CanaryVerdict, latency};
+use swarm_api::{CanaryConfig, CanaryTraffic, CanaryVerdict};
 use swarm_dispatcher::traffic::{TrafficCounts, VersionCounts};
 
 use super::confidence::Rate;

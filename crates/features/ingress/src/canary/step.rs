@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use swarm_api::{CanaryConfig, CanaryVerdict, duration};
+use swarm_api::text::duration;
+use swarm_api::{CanaryConfig, CanaryVerdict};
 
 use super::analysis::Comparison;
 

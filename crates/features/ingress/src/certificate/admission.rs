@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use swarm_access::error::ApiError;
+use swarm_api::ingress::route::effective_routes;
 use swarm_api::object::Stored;
-use swarm_api::route::effective_routes;
 use swarm_api::time::UnixTime;
 use swarm_api::{CertificateIssuer, HttpRoute, IssuedCertificate, Secret, Service};
 use swarm_raft_store::{Transaction, View};
@@ -90,7 +90,7 @@ struct Checker<'a> {
 impl Checker<'_> {
     fn check(&mut self, service: &Service, route: &HttpRoute) -> Result<(), ApiError> {
         self.check_route(route).map_err(|reason| {
-            let host = swarm_api::certificate::name(&route.host);
+            let host = swarm_api::ingress::certificate::name(&route.host);
             ApiError::Invalid(format!("service {}: route {host}: {reason}", service.name()))
         })
     }

@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use swarm_api::ingress::proxy_node::ExcludedDomains;
 use swarm_api::object::Stored;
-use swarm_api::proxy_node::ExcludedDomains;
 use swarm_api::time::UnixTime;
 use swarm_api::{
     Certificate, CertificateIssuer, HttpSettings, IssuedCertificate, KeyHolders, Node, NodeRole,

@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 
 use swarm_access::error::ApiError;
+use swarm_api::ingress::certificate;
+use swarm_api::ingress::route::effective_routes;
 use swarm_api::object::Stored;
-use swarm_api::route::effective_routes;
+use swarm_api::text::duration;
 use swarm_api::time::UnixTime;
 use swarm_control::context::ControlContext;
 use swarm_control::redact;

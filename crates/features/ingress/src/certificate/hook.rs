@@ -9,10 +9,11 @@ use swarm_acme::dns::Action;
 use swarm_api::id::Id;
 use swarm_api::object::Stored;
 use swarm_api::service_spec::Mode;
+use swarm_api::text::duration;
 use swarm_api::time::UnixTime;
 use swarm_api::{
     Annotations, CertificateProblem, DnsChallengeRecord, ReplicatedJobMode, RestartCondition,
-    RunState, Service, ServiceSpec, duration, id,
+    RunState, Service, ServiceSpec, id,
 };
 use swarm_controller::changes::{affects, wait_for_change};
 use swarm_controller::clock::Clock;

@@ -3,10 +3,10 @@
 use std::time::{Duration, SystemTime};
 
 use swarm_access::error::ApiError;
-use swarm_api::certificate::name;
 use swarm_api::id::{Id, IdBuf};
+use swarm_api::ingress::certificate::name;
+use swarm_api::ingress::route::effective_routes;
 use swarm_api::object::Stored;
-use swarm_api::route::effective_routes;
 use swarm_api::time::UnixTime;
 use swarm_api::{
     Annotations, Certificate, CertificateIssuer, CertificateProblem, Cluster, IssuedCertificate,

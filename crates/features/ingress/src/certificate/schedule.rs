@@ -4,10 +4,11 @@
 use std::time::Duration;
 
 use swarm_acme::{AcmeError, RenewalWindow};
+use swarm_api::text::sanitize;
 use swarm_api::time::UnixTime;
 use swarm_api::{
     AcmeAccount, Certificate, CertificateFailure, CertificateIssuer, CertificateProblem,
-    IssuedCertificate, id, sanitize,
+    IssuedCertificate, id,
 };
 use swarm_throttle::Backoff;
 

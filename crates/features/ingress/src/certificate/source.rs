@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use prost_types::Timestamp;
-use swarm_api::certificate::{is_in_domain, is_required};
-use swarm_api::route::effective_routes;
+use swarm_api::ingress::certificate::{is_in_domain, is_required};
+use swarm_api::ingress::route::effective_routes;
 use swarm_api::time::UnixTime;
 use swarm_api::{CertificateIssuer, Cluster, IssuedCertificate, RouteCertificate, Secret, Service};
 use swarm_ca::CaError;

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use swarm_api::route::effective_routes;
+use swarm_api::ingress::route::effective_routes;
 use swarm_api::time::UnixTime;
 use swarm_api::{AcmeAccount, Certificate, CertificateIssuer, OrderCharge, Service, stack};
 use swarm_raft_store::View;

@@ -1,8 +1,8 @@
 //! Rejects the changes that would make a site public which Traefik's configuration protects.
 
 use swarm_access::error::ApiError;
+use swarm_api::ingress::route::effective_routes;
 use swarm_api::object::Stored;
-use swarm_api::route::effective_routes;
 use swarm_api::{Cluster, HttpRoute, Service};
 use swarm_control::write::Locate;
 use swarm_raft_store::Transaction;

@@ -3,9 +3,9 @@
 use std::cell::LazyCell;
 
 use swarm_access::error::ApiError;
+use swarm_api::ingress::route::effective_routes;
 use swarm_api::object::Stored;
-use swarm_api::policy::PermissionKind;
-use swarm_api::route::effective_routes;
+use swarm_api::stack::policy::PermissionKind;
 use swarm_api::stack::stack_of;
 use swarm_api::{ApiClient, HttpRoute, Secret, Service};
 use swarm_control::operator::check_readable;

@@ -2,8 +2,8 @@
 //! web UI or the provider is removed later.
 
 use swarm_access::error::ApiError;
+use swarm_api::ingress::route::effective_routes;
 use swarm_api::object::Stored;
-use swarm_api::route::effective_routes;
 use swarm_api::{HttpRoute, HttpSignIn, Service};
 use swarm_raft_store::View;
 

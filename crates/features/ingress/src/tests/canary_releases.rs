@@ -28,7 +28,7 @@ async fn stable_spec_remains_the_rollback_target() {
     assert_eq!(created.canary_config(), Some(&CanaryConfig::standard()));
     assert_eq!(update(&context, canary_spec("app:1", 3)).await.0.canary, None);
     let (first, _) = update(&context, canary_spec("app:2", 3)).await;
-    let split = swarm_api::canary::traffic_split(&first).unwrap();
+    let split = swarm_api::service::canary::traffic_split(&first).unwrap();
     assert_eq!((split.spec_version, split.percent), (first.spec_version, 0));
     let (scaled, _) = update(&context, canary_spec("app:2", 5)).await;
     assert_eq!(scaled.canary, first.canary);

@@ -10,7 +10,7 @@ use proptest::prelude::*;
 use proptest::sample::select;
 use swarm_api::assignment::Item;
 use swarm_api::id::Id;
-use swarm_api::route::effective_routes;
+use swarm_api::ingress::route::effective_routes;
 use swarm_control::policy;
 use swarm_control::stack::revision::new_stack;
 use swarm_dispatcher::node_assignments;

@@ -1,6 +1,6 @@
 //! Admission of HTTP routes.
 
-use swarm_api::route::effective_routes;
+use swarm_api::ingress::route::effective_routes;
 use swarm_api::time::UnixTime;
 use swarm_problem::Check;
 use swarm_spec::route::parse;

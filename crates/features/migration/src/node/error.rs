@@ -3,7 +3,7 @@
 
 use std::fmt::Display;
 
-use swarm_api::sanitize;
+use swarm_api::text::sanitize;
 use swarm_docker_source::DockerError;
 use swarm_engine::EngineError;
 use tonic::Status;

@@ -6,9 +6,10 @@ use std::time::Duration;
 use swarm_access::audit::Recorder;
 use swarm_access::error::ApiError;
 use swarm_api::id::Id;
+use swarm_api::text::sanitize;
 use swarm_api::time::UnixTime;
 use swarm_api::{
-    AuditEvent, Cluster, Node, RegistryCollection, RegistryGarbage, RegistryRetention, sanitize,
+    AuditEvent, Cluster, Node, RegistryCollection, RegistryGarbage, RegistryRetention,
 };
 use swarm_control::context::{ControlContext, stored_cluster};
 use swarm_controller::{Controller, JobError, Jobs, Next};

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use swarm_access::error::ApiError;
-use swarm_api::registry_content::{ANY_REPOSITORY, normalize_prefix};
+use swarm_api::image::registry_content::{ANY_REPOSITORY, normalize_prefix};
+use swarm_api::text::duration;
 use swarm_control::context::{ControlContext, stored_cluster};
 use swarm_reference::ImageRef;
 use swarm_rpc::prelude::*;

@@ -2,8 +2,8 @@
 
 use futures::future::BoxFuture;
 use swarm_access::error::{ApiError, status_cause};
+use swarm_api::image::registry_content::{MAX_STORAGE_MESSAGE_SIZE, STORAGE_TIMEOUT};
 use swarm_api::object::Stored;
-use swarm_api::registry_content::{MAX_STORAGE_MESSAGE_SIZE, STORAGE_TIMEOUT};
 use swarm_api::stack::{REGISTRY_NAME, is_system};
 use swarm_api::{Node, NodeState, RegistryGarbage, Service, Task, TaskState};
 use swarm_control::context::{ControlContext, stored_cluster};

@@ -1,7 +1,7 @@
 //! The files that a registry container receives as secrets.
 
 use swarm_access::error::ApiError;
-pub use swarm_api::registry_content::STORAGE_PATH;
+pub use swarm_api::image::registry_content::STORAGE_PATH;
 use swarm_api::{RegistryAuth, id};
 
 /// Name of the configuration file.

@@ -1,5 +1,6 @@
 //! Retention settings of the cluster registry, and the images that are in use.
 
+use swarm_api::container::mount;
 use swarm_api::time::{UnixTime, to_proto};
 
 use super::*;

@@ -23,7 +23,7 @@ mod tests;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use swarm_api::registry_content::rule_for;
+use swarm_api::image::registry_content::rule_for;
 use swarm_api::{RegistryGarbage, RegistryImageName, RegistryImageUse, RetentionRule};
 use swarm_rpc::{ListRegistryImagesResponse, RemoveRegistryImageResponse, SweepResponse};
 

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 use serde::Deserialize;
-use swarm_api::scanner::GRYPE;
+use swarm_api::image::scanner::GRYPE;
 use swarm_api::{ScanDatabase, ScannerConfig, ScannerFile, ScannerTool, time};
 use tokio::fs;
 use tokio::io::AsyncReadExt;

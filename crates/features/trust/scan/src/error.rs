@@ -3,8 +3,8 @@
 use std::io;
 use std::time::Duration;
 
-use swarm_api::scanner::{NO_DATABASE, NOT_SET_UP};
-use swarm_api::size::format_binary;
+use swarm_api::image::scanner::{NO_DATABASE, NOT_SET_UP};
+use swarm_api::text::size::format_binary;
 use swarm_engine::EngineError;
 use swarm_http_client::StatusCode;
 use swarm_image::ImageError;

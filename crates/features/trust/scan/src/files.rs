@@ -11,7 +11,7 @@ use aws_lc_rs::digest::{Context, SHA256};
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::BoxStream;
-use swarm_api::scanner::CHUNK_SIZE;
+use swarm_api::image::scanner::CHUNK_SIZE;
 use swarm_api::{ScannerConfig, ScannerFile};
 use swarm_disk::Level;
 use tokio::fs;

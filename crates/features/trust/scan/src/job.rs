@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use swarm_api::ScannerTool;
-use swarm_api::sanitize::{error_message, escape_single_line};
+use swarm_api::text::sanitize::{error_message, escape_single_line};
 use swarm_disk::Level;
 use swarm_engine::{Engine, ExitStatus, LogOptions, LogStream, RemoveVolumes};
 use tokio::task::spawn_blocking;

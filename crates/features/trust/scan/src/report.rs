@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 
 use serde::Deserialize;
 use serde::de::IgnoredAny;
-use swarm_api::sanitize::{escape_single_line, truncate_middle};
+use swarm_api::text::sanitize::{escape_single_line, truncate_middle};
 use swarm_api::{ScanReport, VulnerabilityFinding, VulnerabilitySeverity};
 
 /// Maximum number of findings in a report. The least severe ones are omitted.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::{StreamExt, stream};
-use swarm_api::scanner::{GRYPE, MAX_SBOM_SIZE, SYFT};
+use swarm_api::image::scanner::{GRYPE, MAX_SBOM_SIZE, SYFT};
 use swarm_api::{ScanReport, ScannerConfig};
 use swarm_rpc::{ScanImageResponse, ScanOutput};
 use tokio::task::spawn_blocking;

@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 
 use serde::Deserialize;
-use swarm_api::scanner::GRYPE;
+use swarm_api::image::scanner::GRYPE;
 use swarm_api::{ScannerFile, ScannerTool};
 use swarm_engine::Rootfs;
 use swarm_image::{Image, ImageConfig, LayerLease, LoadOptions, Platform, PullOptions};
@@ -132,7 +132,7 @@ fn parse_version(name: &'static str, output: &[u8]) -> Result<String, ToolError>
 
 #[cfg(test)]
 mod tests {
-    use swarm_api::scanner::SYFT;
+    use swarm_api::image::scanner::SYFT;
 
     use super::*;
 

@@ -1,7 +1,7 @@
 //! Image signatures in the formats of cosign 2 and 3, and the keys that create them.
 //!
 //! [`sign`] stores a signature in the registry of an image. [`verify`] finds the signers of an
-//! image; whether they satisfy a rule is decided in `swarm_api::trust`.
+//! image; whether they satisfy a rule is decided in `swarm_api::image::trust`.
 #![forbid(unsafe_code)]
 
 mod download;

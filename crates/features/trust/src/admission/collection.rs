@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use parking_lot::Mutex;
 use swarm_access::error::ApiError;
-use swarm_api::trust::{Evaluator, MAX_ADMISSION_TIME};
+use swarm_api::image::trust::{Evaluator, MAX_ADMISSION_TIME};
 use swarm_api::{Cluster, ImageEvidence, TrustPolicy};
 use swarm_control::image_query::ImageQuery;
 use tokio::time::{Instant, timeout_at};

@@ -9,7 +9,7 @@
 mod tests;
 
 use futures::future::BoxFuture;
-use swarm_api::trust::{ANY_IMAGE, Evaluator, Violation};
+use swarm_api::image::trust::{ANY_IMAGE, Evaluator, Violation};
 use swarm_api::{ImageEvidence, TrustRule};
 use swarm_image::{AdmissionOptions, Candidate};
 use swarm_reference::ImageRef;

@@ -6,8 +6,8 @@
 use std::time::{Duration, SystemTime};
 
 use futures::future::BoxFuture;
-use swarm_api::sanitize::{error_message, truncate_middle};
-use swarm_api::trust::Evaluator;
+use swarm_api::image::trust::Evaluator;
+use swarm_api::text::sanitize::{error_message, truncate_middle};
 use swarm_api::{ImageEvidence, TrustRule, time};
 use swarm_image::{AdmissionOptions, Candidate, ImageError, ImageStore, RegistryAuth};
 use swarm_reference::ImageRef;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use prost::Message;
 use swarm_agent::session_state::SessionState;
-use swarm_api::trust::ANY_IMAGE;
+use swarm_api::image::trust::ANY_IMAGE;
 use swarm_api::{NodeTrustPolicy, TrustPolicy, TrustRule};
 use swarm_disk::checksum;
 use swarm_rpc::SessionMessage;

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use futures::{StreamExt, stream};
 use swarm_access::error::ApiError;
+use swarm_api::image::trust::{Evaluator, Violation, ViolationReason};
 use swarm_api::object::Stored;
-use swarm_api::trust::{Evaluator, Violation, ViolationReason};
 use swarm_control::context::{ControlContext, stored_cluster};
 use swarm_control::image_query::ImageQuery;
 use swarm_raft_store::View;

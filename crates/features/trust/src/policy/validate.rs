@@ -2,8 +2,8 @@
 
 use prost::Message;
 use swarm_access::error::ApiError;
-use swarm_api::signing::MAX_TRUSTED_ROOT_SIZE;
-use swarm_api::trust::normalize_prefix;
+use swarm_api::image::signing::MAX_TRUSTED_ROOT_SIZE;
+use swarm_api::image::trust::normalize_prefix;
 use swarm_api::{KeylessIdentity, TrustMode, TrustRule, VulnerabilitySeverity};
 
 use crate::KeyCodec;

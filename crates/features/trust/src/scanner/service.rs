@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures::{StreamExt, TryStreamExt};
 use swarm_access::authorize::calling_node;
 use swarm_access::error::ApiError;
-use swarm_api::scanner::{NO_DATABASE, NOT_SET_UP};
+use swarm_api::image::scanner::{NO_DATABASE, NOT_SET_UP};
 use swarm_ca::Caller;
 use swarm_control::context::ControlContext;
 use swarm_raft_store::View;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use swarm_access::error::ApiError;
-use swarm_api::scanner::NOT_SET_UP;
+use swarm_api::image::scanner::NOT_SET_UP;
 use swarm_api::time::UnixTime;
 use swarm_api::{Cluster, ScanDatabase, ScannerConfig};
 use swarm_controller::changes::affects;

@@ -1,9 +1,9 @@
 //! The signers that a verification accepts.
 
+use swarm_api::image::signing::{MAX_KEYS, MAX_TRUSTED_ROOT_SIZE, find_key};
+use swarm_api::image::trust::Evaluator;
 use swarm_api::image_signer::Signer;
-use swarm_api::sanitize::error_message;
-use swarm_api::signing::{MAX_KEYS, MAX_TRUSTED_ROOT_SIZE, find_key};
-use swarm_api::trust::Evaluator;
+use swarm_api::text::sanitize::error_message;
 use swarm_api::{ImageEvidence, KeylessIdentity, TrustKey, TrustPolicy};
 use swarm_rpc::{VerifyImageRequest, VerifyImageResponse};
 use swarm_signature::{PublicKey, validate_trusted_root};

@@ -2,6 +2,7 @@
 
 mod fixture;
 
+use swarm_api::container::mount;
 use swarm_api::time::UnixTime;
 use tokio::time::Instant;
 

@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 
+use swarm_api::image::signing;
+
 use super::*;
 use crate::{KeyCodec, KeyCodecError, KeyMaterial, keys};
 

@@ -1,7 +1,7 @@
 //! The versions that a node installs. It applies these rules itself, so that a manager cannot bring
 //! back an old release with a known vulnerability.
 
-use swarm_api::version::MinorVersion;
+use swarm_api::cluster::version::MinorVersion;
 use swarm_release::{Manifest, Version};
 
 use super::NodeError;

@@ -206,7 +206,7 @@ impl NodeUpgrade for NodeUpgradeService {
             self_test_error = error.to_string();
         }
 
-        let running_version = swarm_api::version::binary().to_owned();
+        let running_version = swarm_api::cluster::version::binary().to_owned();
         Ok(Response::new(InstallReleaseResponse {
             job: Some(job),
             running_version,
@@ -422,7 +422,7 @@ impl Local {
 }
 
 fn running_version() -> Result<Version, NodeError> {
-    parse_version(swarm_api::version::binary())
+    parse_version(swarm_api::cluster::version::binary())
 }
 
 fn parse_version(text: &str) -> Result<Version, NodeError> {

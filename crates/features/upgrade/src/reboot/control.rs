@@ -1,9 +1,10 @@
 //! The handlers of `swarmctl cluster reboot`. They only record a reboot; `controller` runs it.
 
 use swarm_access::error::ApiError;
+use swarm_api::cluster::feature_gate;
 use swarm_api::id::Id;
 use swarm_api::object::Stored;
-use swarm_api::{Cluster, ClusterReboot, Node, Service, UpgradeState, feature_gate};
+use swarm_api::{Cluster, ClusterReboot, Node, Service, UpgradeState};
 use swarm_control::ControlContext;
 use swarm_control::context::stored_cluster;
 use swarm_raft_store::View;

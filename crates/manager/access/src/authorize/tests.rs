@@ -158,7 +158,8 @@ async fn visitor_is_not_a_viewer() {
         let store = store().await;
         let user = ApiClient { id: "u1".into(), visitor, ..ApiClient::default() };
         let mut cluster = store.view().cluster().unwrap().clone();
-        cluster.cluster_version = swarm_api::version::MinorVersion::of_binary().to_string();
+        cluster.cluster_version =
+            swarm_api::cluster::version::MinorVersion::of_binary().to_string();
         store.transact(UnixTime::EPOCH, |tx| tx.update(cluster.clone())).await.unwrap();
         store.transact(UnixTime::EPOCH, |tx| tx.put_client(user.clone())).await.unwrap();
 

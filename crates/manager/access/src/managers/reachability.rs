@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 use futures::future::select_ok;
 use futures::{FutureExt, TryFutureExt};
 use swarm_api::Node;
-use swarm_api::firewall::open_port_hint;
 use swarm_api::id::Id;
+use swarm_api::network::firewall::open_port_hint;
 use swarm_ca::Credentials;
 
 use crate::error::ApiError;

@@ -1,7 +1,7 @@
 //! Validates the cluster's floating addresses, and reports those without exactly one holder.
 
 use swarm_access::error::ApiError;
-use swarm_api::floating_address::{self, MAX_ADDRESSES, NODE_LABEL};
+use swarm_api::network::floating_address::{self, MAX_ADDRESSES, NODE_LABEL};
 use swarm_api::time::UnixTime;
 use swarm_api::{Cluster, FloatingAddressStatus, Node};
 use swarm_problem::{Check, Kind, Object, Report, Severity};

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use swarm_access::error::ApiError;
+use swarm_api::text::duration;
 use swarm_api::time::{timestamp, to_std};
 use swarm_ca::JoinToken;
 use swarm_identity::temporary_token::is_expired;

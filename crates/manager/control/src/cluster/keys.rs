@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
+use swarm_api::text::duration;
 use swarm_api::time::to_std;
 use swarm_ca::{CaError, RecoveryKey, UnlockKey};
 use swarm_rpc::prelude::*;

@@ -8,7 +8,7 @@ use ipnet::{IpNet, Ipv6Net};
 use swarm_access::error::ApiError;
 use swarm_api::id::Id;
 use swarm_api::object::Stored;
-use swarm_api::policy::{PermissionKind, grant_command};
+use swarm_api::stack::policy::{PermissionKind, grant_command};
 use swarm_api::stack::stack_of;
 use swarm_api::{Network, Node, PortConfig, Service};
 use swarm_network_policy::{

@@ -8,8 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_api::id::Id;
 use swarm_api::object::Stored;
-use swarm_api::sanitize::truncate_middle;
-use swarm_api::{Node, Problem, ProblemReference, Service, Task, TaskState, Volume, slot};
+use swarm_api::service::slot;
+use swarm_api::text::sanitize::truncate_middle;
+use swarm_api::{Node, Problem, ProblemReference, Service, Task, TaskState, Volume};
 use swarm_problem::node::NODE_DOWN;
 use swarm_raft_store::View;
 

@@ -6,6 +6,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use swarm_api::VolumeStage::{AwaitingStop, Failed, Finished, Working};
 use swarm_api::id::Id;
+use swarm_api::text::sanitize;
 use swarm_api::time::UnixTime;
 use swarm_api::volume::MAX_LOCAL_VOLUMES;
 use swarm_orchestrator::testing::{World, annotations, task_template};

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_access::error::ApiError;
-use swarm_api::mount::Type;
+use swarm_api::container::mount::Type;
 use swarm_api::object::Stored;
 use swarm_api::*;
 use swarm_raft_store::{Transaction, View};

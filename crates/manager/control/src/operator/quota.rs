@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use swarm_access::error::ApiError;
-use swarm_api::quota::Resource;
+use swarm_api::stack::quota::Resource;
 use swarm_api::*;
 use swarm_raft_store::{Transaction, View};
 use swarm_spec::permission;

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use prost::Message;
-use swarm_api::quota::{Resource, UNLIMITED};
 use swarm_api::service_spec::Mode;
+use swarm_api::stack::quota::{Resource, UNLIMITED};
 use swarm_api::*;
 use swarm_raft_store::View;
 use swarm_spec::volume::tmpfs;

@@ -1,9 +1,9 @@
 //! Authorizes operator requests on the data of volumes, such as moves and backups.
 
 use swarm_access::error::ApiError;
-use swarm_api::constraint::Constraint;
 use swarm_api::id::Id;
 use swarm_api::object::Stored;
+use swarm_api::service::constraint::Constraint;
 use swarm_api::*;
 use swarm_spec::volume::claim;
 

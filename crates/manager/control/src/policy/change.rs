@@ -6,9 +6,9 @@
 use std::collections::BTreeSet;
 
 use swarm_access::error::ApiError;
-use swarm_api::constraint::Constraint;
-use swarm_api::image_access::owns_repository;
-use swarm_api::policy::{Permission, PermissionKind};
+use swarm_api::image::image_access::owns_repository;
+use swarm_api::service::constraint::Constraint;
+use swarm_api::stack::policy::{Permission, PermissionKind};
 use swarm_raft_store::{Transaction, View};
 use swarm_rpc::prelude::*;
 
@@ -251,9 +251,9 @@ fn edit(
     check_count("constraints", policy.constraints.len(), MAX_CONSTRAINTS)?;
 
     if let Some(name) = &request.runtime {
-        swarm_api::runtime::check_name(name)
+        swarm_api::container::runtime::check_name(name)
             .map_err(|error| ApiError::Invalid(error.to_string()))?;
-        policy.runtime = swarm_api::runtime::canonical(name).to_owned();
+        policy.runtime = swarm_api::container::runtime::canonical(name).to_owned();
     }
     if let Some(quota) = &request.quota {
         policy.quota = Some(quota.or(&policy.quota.unwrap_or_default()));

@@ -4,9 +4,9 @@ use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
 use swarm_access::error::ApiError;
+use swarm_api::ingress::route::effective_routes;
 use swarm_api::object::Stored;
-use swarm_api::policy::{ANY, Permission, PermissionKind};
-use swarm_api::route::effective_routes;
+use swarm_api::stack::policy::{ANY, Permission, PermissionKind};
 use swarm_api::*;
 use swarm_raft_store::View;
 use swarm_spec::permission::{self, Need};
@@ -170,7 +170,7 @@ impl<'a> Compliance<'a> {
 
         if required.is_empty() {
             let need = || Need::new(PermissionKind::HostAccess, format!("runtime {name}"));
-            return Ok(swarm_api::runtime::is_external(name).then(need));
+            return Ok(swarm_api::container::runtime::is_external(name).then(need));
         }
         if name != required {
             return Err(ApiError::Denied(format!(

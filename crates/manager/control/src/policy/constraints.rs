@@ -3,7 +3,7 @@
 
 use swarm_access::error::ApiError;
 use swarm_api::Node;
-use swarm_api::constraint::{Constraint, Operator};
+use swarm_api::service::constraint::{Constraint, Operator};
 use swarm_raft_store::View;
 
 /// Fails if one of the `added` constraints is invalid, or depends on the claims of a worker.

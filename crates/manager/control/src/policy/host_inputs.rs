@@ -6,9 +6,9 @@
 use std::net::IpAddr;
 
 use swarm_access::error::ApiError;
-use swarm_api::image_access::owns_repository;
+use swarm_api::image::image_access::owns_repository;
 use swarm_api::object::Stored;
-use swarm_api::policy::{ANY, Permission, PermissionKind};
+use swarm_api::stack::policy::{ANY, Permission, PermissionKind};
 use swarm_api::*;
 use swarm_orchestrator::DYNAMIC_PORTS;
 use swarm_raft_store::View;

@@ -1,6 +1,7 @@
 //! Classifies an update of a service, and adds the settings that a policy imposes to its spec.
 
 use swarm_access::error::ApiError;
+use swarm_api::container::userns;
 use swarm_api::service_spec::Mode;
 use swarm_api::*;
 use swarm_raft_store::{Transaction, View};

@@ -6,8 +6,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use ipnet::{Ipv4Net, Ipv6Net};
 use swarm_access::error::ApiError;
 use swarm_api::id::Id;
+use swarm_api::network::subnet;
 use swarm_api::object::Stored;
-use swarm_api::{Network, NetworkAttachmentConfig, Node, Service, subnet};
+use swarm_api::{Network, NetworkAttachmentConfig, Node, Service};
 use swarm_orchestrator::holds_address;
 use swarm_raft_store::View;
 

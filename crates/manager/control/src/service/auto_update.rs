@@ -4,13 +4,14 @@
 //! so that deploying the same declaration again does not undo them.
 
 use swarm_access::error::ApiError;
-use swarm_api::auto_update::{self, set_image};
+use swarm_api::service::auto_update::{self, set_image};
 use swarm_api::time::UnixTime;
 use swarm_api::{AutoUpdateStatus, Platform, Service};
 use swarm_raft_store::{Transaction, View};
 use swarm_reference::ImageRef;
 
-use super::{admission, apply_spec, image_access};
+use super::transition::apply_spec;
+use super::{admission, image_access};
 use crate::context::ControlContext;
 use crate::operator::ownership::members;
 

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 
 use swarm_access::error::ApiError;
-use swarm_api::route::effective_routes;
+use swarm_api::ingress::route::effective_routes;
 use swarm_api::{BackendProtocol, CanaryState, Service, ServiceSpec, TaskSpec, UpdateState};
 use swarm_raft_store::{Transaction, View};
 use swarm_spec::canary;

@@ -8,8 +8,8 @@
 use std::collections::BTreeSet;
 
 use swarm_access::error::ApiError;
-use swarm_api::image_access::{ImagePolicy, repository_of};
-use swarm_api::policy::grant_command;
+use swarm_api::image::image_access::{ImagePolicy, repository_of};
+use swarm_api::stack::policy::grant_command;
 use swarm_api::stack::stack_of;
 use swarm_api::{ApiClient, ContainerSpec, ImageAccess, Service, ServiceSpec};
 use swarm_raft_store::View;

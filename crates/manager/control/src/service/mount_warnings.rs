@@ -1,7 +1,7 @@
 //! Warnings about mounts that endanger no data, but change where or how a service runs. The dangers
 //! are effects, which [`swarm_orchestrator::volume::effect`] finds before the commit.
 
-use swarm_api::warning::{Code, Warning};
+use swarm_api::text::warning::{Code, Warning};
 use swarm_api::{Mount, Node, Service, UpdateOrder, Volume};
 use swarm_orchestrator::meets_constraints;
 use swarm_orchestrator::volume::users::{FIRST_SLOT, unmanaged_reason};

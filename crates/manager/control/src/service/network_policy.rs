@@ -2,9 +2,10 @@
 //! could not enforce is rejected, so that the stored one stays in force.
 
 use swarm_access::error::ApiError;
-use swarm_api::route::effective_routes;
-use swarm_api::warning::{Code, Warning};
-use swarm_api::{Network, NetworkRules, PortConfig, Service, ServiceSpec, port};
+use swarm_api::ingress::route::effective_routes;
+use swarm_api::network::port;
+use swarm_api::text::warning::{Code, Warning};
+use swarm_api::{Network, NetworkRules, PortConfig, Service, ServiceSpec};
 use swarm_network_policy::{
     Direction, MAX_RULES, Policy, PolicyError, Port, Protocol, Rule, Selector,
 };
@@ -243,7 +244,7 @@ mod tests {
             let routes = vec![HttpRoute { port: 81, ..HttpRoute::default() }];
             let spec = Some(ServiceSpec { routes, ..spec(rules, &["8080:80"]) });
             let service = Service { spec, ..Service::default() };
-            swarm_api::warning::lines(&warnings(&View::default(), &service)).join("\n")
+            swarm_api::text::warning::lines(&warnings(&View::default(), &service)).join("\n")
         };
 
         assert_eq!(warnings_for(&["cidr=10.0.0.0/8,port=80", "proxy"]), "");

@@ -5,7 +5,7 @@ mod expiry;
 pub(crate) mod spec;
 
 use swarm_access::error::ApiError;
-use swarm_api::image_access::repository_of;
+use swarm_api::image::image_access::repository_of;
 use swarm_api::object::Stored;
 use swarm_api::{ContainerSpec, id};
 use swarm_raft_store::View;

@@ -5,8 +5,9 @@ use std::net::SocketAddr;
 
 use swarm_access::error::ApiError;
 use swarm_api::id::Id;
+use swarm_api::network::port;
 use swarm_api::object::Stored;
-use swarm_api::{Cluster, Node, NodeRole, PortConfig, Protocol, Service, port};
+use swarm_api::{Cluster, Node, NodeRole, PortConfig, Protocol, Service};
 use swarm_raft_store::View;
 
 use crate::daemon_port::daemon_port_purpose;

@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use swarm_api::id::Id;
 use swarm_api::object::Stored;
+use swarm_api::service::slot;
 use swarm_api::stack::stack_of;
 use swarm_api::time::UnixTime;
-use swarm_api::{DeployOutcome, DeployResult, RunState, Service, Stack, Task, TaskState, slot};
+use swarm_api::{DeployOutcome, DeployResult, RunState, Service, Stack, Task, TaskState};
 use swarm_problem::{Check, Kind, Object, Report, Severity};
 use swarm_raft_store::View;
 use swarm_spec::volume_credentials::REDACTED;

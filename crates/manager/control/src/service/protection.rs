@@ -1,7 +1,7 @@
 //! Keeps the backups and the standby copy of a volume through a rollback. They protect data, which a
 //! rollback does not restore either.
 
-use swarm_api::mount::Type;
+use swarm_api::container::mount::Type;
 use swarm_api::{Mount, Service, ServiceSpec, UpdateState};
 use swarm_spec::volume::{policy, standby};
 

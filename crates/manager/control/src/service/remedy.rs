@@ -1,8 +1,9 @@
 //! Selects the remedy for a failed task from what is known about it.
 
 use swarm_api::object::Stored;
-use swarm_api::readiness::{self, ContainerPort};
-use swarm_api::{Node, ReadinessCheck, Service, Task, TaskState, size};
+use swarm_api::service::readiness::{self, ContainerPort};
+use swarm_api::text::size;
+use swarm_api::{Node, ReadinessCheck, Service, Task, TaskState};
 use swarm_raft_store::View;
 
 use super::lookups::{self, Reason};

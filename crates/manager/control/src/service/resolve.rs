@@ -4,11 +4,12 @@
 use std::collections::BTreeSet;
 
 use swarm_access::error::ApiError;
+use swarm_api::container::env_secret;
 use swarm_api::object::Stored;
-use swarm_api::policy::PermissionKind;
+use swarm_api::stack::policy::PermissionKind;
 use swarm_api::{
     ApiClient, Config, Network, NetworkAttachmentConfig, PortConfig, Secret, SecretReference,
-    Service, ServiceSpec, env_secret, limits, name,
+    Service, ServiceSpec, limits, name,
 };
 use swarm_raft_store::{ResolveError, View};
 use swarm_spec::redact::values;

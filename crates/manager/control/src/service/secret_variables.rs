@@ -5,8 +5,9 @@
 //! encrypted its data with the exact value, so that secret remains usable.
 
 use swarm_access::error::ApiError;
+use swarm_api::container::env_secret;
 use swarm_api::id::Id;
-use swarm_api::{Secret, Service, ServiceSpec, env_secret};
+use swarm_api::{Secret, Service, ServiceSpec};
 use swarm_raft_store::View;
 
 /// Rejects a resolved spec that is the first to use such a secret as a variable. The error describes

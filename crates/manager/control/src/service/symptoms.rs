@@ -1,7 +1,7 @@
 //! Problems of applications whose tasks are running, derived from the observations of their nodes.
 
-use swarm_api::deployment_failure::Unanswered;
-use swarm_api::readiness::{self, ClosedPort, PortSource};
+use swarm_api::service::deployment_failure::Unanswered;
+use swarm_api::service::readiness::{self, ClosedPort, PortSource};
 use swarm_api::time::UnixTime;
 use swarm_api::{Service, Task, TaskState};
 use swarm_problem::{Check, Kind, Object, Report, Severity};

@@ -3,8 +3,11 @@
 //! This module performs no I/O. `resolve` and `ports` check references and port conflicts.
 
 use swarm_access::error::ApiError;
-use swarm_api::constraint::Constraint;
+use swarm_api::container::userns;
 use swarm_api::limits::{MAX_OBJECT_BYTES, MAX_REPLICAS};
+use swarm_api::network::static_address;
+use swarm_api::service::constraint::Constraint;
+use swarm_api::service::{auto_update, readiness};
 use swarm_api::service_spec::Mode;
 use swarm_api::*;
 use swarm_spec::log_driver;

@@ -7,10 +7,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use swarm_api::constraint::Constraint;
+use swarm_api::container::safe_defaults;
+use swarm_api::network::port_owner;
 use swarm_api::object::Stored;
+use swarm_api::service::constraint::Constraint;
+use swarm_api::service::{constraint, defaults};
+use swarm_api::text::duration;
+use swarm_api::text::warning::{Code, Warning};
 use swarm_api::time::{to_std, to_std_or};
-use swarm_api::warning::{Code, Warning};
 use swarm_api::*;
 use swarm_orchestrator::meets_constraints;
 use swarm_raft_store::View;

@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use swarm_access::error::ApiError;
 use swarm_api::IdentityProvider;
-use swarm_api::sanitize::{error_message, escape_single_line};
+use swarm_api::text::sanitize::{error_message, escape_single_line};
 use swarm_http_client::header::{AUTHORIZATION, WWW_AUTHENTICATE};
 use swarm_http_client::{Client, Options, Request, Tls, Url};
 use tokio::time::Instant;

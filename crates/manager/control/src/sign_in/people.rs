@@ -9,7 +9,7 @@ use std::time::Duration;
 use swarm_access::error::ApiError;
 use swarm_access::object_id;
 use swarm_api::id::Id;
-use swarm_api::natural_sort::natural_cmp;
+use swarm_api::text::natural_sort::natural_cmp;
 use swarm_api::time::UnixTime;
 use swarm_api::{ApiClient, ClientKind, ClientRole, Person};
 use swarm_raft_store::{Transaction, View};

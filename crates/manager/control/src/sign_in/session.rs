@@ -4,8 +4,8 @@
 use std::time::{Duration, SystemTime};
 
 use swarm_access::error::ApiError;
+use swarm_api::cluster::sign_in::CALLBACK_PATH;
 use swarm_api::id::random_id;
-use swarm_api::sign_in::CALLBACK_PATH;
 use swarm_api::time::{UnixTime, timestamp};
 use swarm_api::{ApiClient, ClientKind, IdentityProvider, SiteTicket};
 use swarm_raft_store::{Transaction, View};

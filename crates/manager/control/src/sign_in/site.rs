@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use swarm_access::error::ApiError;
 use swarm_api::id::Id;
-use swarm_api::route::{DEFAULT_HTTPS_PORT, effective_routes};
-use swarm_api::site::SIGN_IN_PATH;
+use swarm_api::ingress::route::{DEFAULT_HTTPS_PORT, effective_routes};
+use swarm_api::ingress::site::SIGN_IN_PATH;
 use swarm_api::time::UnixTime;
 use swarm_api::{HttpRoute, HttpSignIn, Person, Service, SiteTicket};
 use swarm_raft_store::{Transaction, View};

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use swarm_access::error::ApiError;
+use swarm_api::cluster::sign_in::MIN_PASSWORD_LEN;
 use swarm_api::id::random_id;
-use swarm_api::sign_in::MIN_PASSWORD_LEN;
 use swarm_api::time::{UnixTime, timestamp};
 use swarm_api::{ApiClient, ClientKind, ClientRole, SiteTicket, UserCredential, name};
 use swarm_raft_store::{Transaction, View};

@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use swarm_access::error::ApiError;
 use swarm_api::id::Id;
 use swarm_api::object::Stored;
+use swarm_api::text::warning;
 use swarm_raft_store::{StoreError, View};
 use swarm_rpc::prelude::*;
 

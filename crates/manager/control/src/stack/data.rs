@@ -4,10 +4,11 @@
 
 use std::collections::BTreeSet;
 
-use swarm_api::mount::{Type, is_local_driver};
+use swarm_api::container::docker_socket;
+use swarm_api::container::mount::{Type, is_local_driver};
 use swarm_api::object::Stored;
 use swarm_api::stack::namespace;
-use swarm_api::{Mount, Node, Service, StackManifest, Task, Volume, docker_socket};
+use swarm_api::{Mount, Node, Service, StackManifest, Task, Volume};
 use swarm_raft_store::View;
 use swarm_spec::volume::claim::find_mount;
 

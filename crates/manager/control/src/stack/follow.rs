@@ -4,6 +4,7 @@
 use swarm_access::error::ApiError;
 use swarm_api::id::random_id;
 use swarm_api::object::Stored;
+use swarm_api::stack::gitops;
 use swarm_api::time::UnixTime;
 use swarm_raft_store::{Transaction, View};
 use swarm_rpc::prelude::*;

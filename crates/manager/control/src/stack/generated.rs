@@ -2,7 +2,8 @@
 //! value, because it interpolates the files, and the deployment's transaction stores or rejects it.
 
 use swarm_access::error::ApiError;
-use swarm_api::{Stack, StackInputs, StackManifest, VariableChanges, stack_inputs};
+use swarm_api::stack::stack_inputs;
+use swarm_api::{Stack, StackInputs, StackManifest, VariableChanges};
 use swarm_raft_store::View;
 
 use super::inputs;

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_api::id::Id;
 use swarm_api::object::Stored;
+use swarm_api::service::auto_update;
 use swarm_api::service_spec::Mode;
 use swarm_api::*;
 use swarm_raft_store::View;

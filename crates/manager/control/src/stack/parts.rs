@@ -4,8 +4,8 @@
 //! Compose files can have the password or the key without which that data is useless, and no spec
 //! shows which one does.
 
-use swarm_api::natural_sort::natural_cmp;
 use swarm_api::object::Stored;
+use swarm_api::text::natural_sort::natural_cmp;
 use swarm_api::{Config, Network, Secret, Service, Stack, Volume};
 use swarm_raft_store::View;
 use swarm_rpc::StackPart;

@@ -2,7 +2,7 @@
 
 use swarm_api::id::Id;
 use swarm_api::object::Stored;
-use swarm_api::quota::Resource;
+use swarm_api::stack::quota::Resource;
 use swarm_api::time::UnixTime;
 use swarm_api::{Service, Stack, StackQuotaStatus};
 use swarm_problem::{Check, Kind, Object, Report, Severity};

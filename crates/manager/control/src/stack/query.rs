@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
+use swarm_api::service::auto_update;
 use swarm_raft_store::View;
 use swarm_rpc::prelude::*;
 use swarm_spec::redact::{self, Visibility};

@@ -2,8 +2,8 @@
 //! networks, secrets and configs until they have stopped.
 
 use swarm_access::error::ApiError;
-use swarm_api::natural_sort::natural_cmp;
 use swarm_api::object::Stored;
+use swarm_api::text::natural_sort::natural_cmp;
 use swarm_raft_store::Transaction;
 use swarm_rpc::prelude::*;
 use swarm_rpc::stack_part::Fate;

@@ -3,6 +3,8 @@
 use swarm_access::error::ApiError;
 use swarm_api::id::Id;
 use swarm_api::stack::NAMESPACE_LABEL;
+use swarm_api::stack::stack_inputs;
+use swarm_api::text::sanitize;
 use swarm_api::*;
 use swarm_orchestrator::revision::current_number;
 use swarm_raft_store::View;

@@ -16,6 +16,7 @@
 //! A sync carries the *sync ID* that the stack had when it started, and is rejected if that ID has
 //! been replaced since. A transition *invalidates* running syncs by replacing the ID.
 
+use swarm_api::text::sanitize;
 use swarm_api::time::UnixTime;
 use swarm_rpc::prelude::*;
 

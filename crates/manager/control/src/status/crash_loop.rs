@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
+use swarm_api::service::{defaults, slot};
 use swarm_api::time::{UnixTime, to_std, to_std_or};
-use swarm_api::{
-    RestartCondition, Service, Task, TaskState, TerminationReason, UpdateState, defaults, slot,
-};
+use swarm_api::{RestartCondition, Service, Task, TaskState, TerminationReason, UpdateState};
 use swarm_raft_store::View;
 
 /// Number of consecutive failures in one slot that make a crash loop.

@@ -1,13 +1,13 @@
 //! The outcome of a service's current spec. Histories, stacks, GitOps, problems and notifications
-//! all use this one judgment. [`swarm_api::deployment_failure`] lists the reasons for a failure.
+//! all use this one judgment. [`swarm_api::service::deployment_failure`] lists the reasons for a failure.
 
 use swarm_api::object::Stored;
 use swarm_api::rollout_status::State;
+use swarm_api::service::defaults;
 use swarm_api::stack::stack_of;
+use swarm_api::text::sanitize;
 use swarm_api::time::{UnixTime, to_std_or};
-use swarm_api::{
-    DeployOutcome, DeployResult, Service, Stack, Task, TaskState, UpdateState, defaults, sanitize,
-};
+use swarm_api::{DeployOutcome, DeployResult, Service, Stack, Task, TaskState, UpdateState};
 use swarm_raft_store::View;
 
 use super::{crash_loop, find_unanswered, service_status};

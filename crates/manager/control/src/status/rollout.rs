@@ -1,11 +1,12 @@
 //! Rollout status: the progress of a service toward its current spec, or of a job toward the end of
 //! its latest run.
 
-use swarm_api::deployment_failure::Unanswered;
 use swarm_api::rollout_status::State;
+use swarm_api::service::deployment_failure::Unanswered;
+use swarm_api::service::slot;
 use swarm_api::{
     FailureAction, JobRun, Node, RestartCondition, RestartPolicy, RolloutStatus, RunState, Service,
-    ServiceCounts, Task, TaskState, UpdateState, slot,
+    ServiceCounts, Task, TaskState, UpdateState,
 };
 use swarm_orchestrator::{ingress_address_error, should_restart};
 use swarm_raft_store::View;

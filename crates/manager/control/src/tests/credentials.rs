@@ -1,5 +1,6 @@
 //! Values and volume credentials in specs, and the total size of a task's files.
 
+use swarm_api::container::mount;
 use swarm_api::object::Stored;
 use swarm_spec::redact::Visibility;
 

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use swarm_api::Mount;
-use swarm_api::replica_data::{BIND_MOUNTS_LABEL, SHARED};
-use swarm_api::sanitize::escape_single_line;
-use swarm_api::size::format_decimal;
+use swarm_api::text::sanitize::escape_single_line;
+use swarm_api::text::size::format_decimal;
+use swarm_api::text::warning::{Code, Warning};
 use swarm_api::time::UnixTime;
-use swarm_api::warning::{Code, Warning};
+use swarm_api::volume::replica_data::{BIND_MOUNTS_LABEL, SHARED};
 use swarm_orchestrator::volume::effect::{Arrival, Change, Data, Effect, EffectKind, Unaccepted};
 use swarm_raft_store::View;
 use swarm_spec::volume::{accept, policy, standby};
@@ -223,7 +223,7 @@ fn sharing_choices(data: &Data, mount: &Mount) -> Vec<String> {
         return vec![format!("{danger} If the service only reads that path, mount it read-only.")];
     };
 
-    let is_local = swarm_api::mount::is_local_driver(&mount.volume_driver)
+    let is_local = swarm_api::container::mount::is_local_driver(&mount.volume_driver)
         && mount.volume_driver_opts.is_empty();
     if !is_local {
         return vec![format!(

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use prost_types::Timestamp;
+use swarm_api::text::duration;
 use swarm_api::time::UnixTime;
 use swarm_api::*;
 

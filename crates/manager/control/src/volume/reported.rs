@@ -1,6 +1,6 @@
 //! Limits on the errors, sizes and backups that nodes report.
 
-use swarm_api::sanitize::{MAX_MESSAGE_LEN, escape_single_line, truncate_middle};
+use swarm_api::text::sanitize::{MAX_MESSAGE_LEN, escape_single_line, truncate_middle};
 use swarm_api::time::UnixTime;
 use swarm_api::{Backup, name};
 

@@ -5,10 +5,9 @@ use std::time::Duration;
 use swarm_access::error::ApiError;
 use swarm_api::id::Id;
 use swarm_api::object::Stored;
+use swarm_api::text::duration;
 use swarm_api::time::{UnixTime, to_std_or};
-use swarm_api::{
-    Node, Standby, Volume, VolumeOperation, VolumeOperationKind, VolumePhase, duration,
-};
+use swarm_api::{Node, Standby, Volume, VolumeOperation, VolumeOperationKind, VolumePhase};
 use swarm_orchestrator::volume::failover::{
     check_fencing, describe_loss, failed_attempt, standby_copy,
 };

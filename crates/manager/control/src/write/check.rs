@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use swarm_access::error::ApiError;
 use swarm_api::Service;
-use swarm_api::warning::Warning;
+use swarm_api::text::warning::Warning;
 use swarm_raft_store::{Transaction, View};
 
 use super::admission::{ImageAdmission, NoAdmission};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use swarm_api::assignment::Item;
 use swarm_api::id::{Id, IdBuf};
-use swarm_api::proxy_node::ExcludedDomains;
+use swarm_api::ingress::proxy_node::ExcludedDomains;
 use swarm_api::{Assignment, Certificate, CertificateAssignment, ChallengeAssignment, Node};
 use swarm_raft_store::{Action, Change, View};
 

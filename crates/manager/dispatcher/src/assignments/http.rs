@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use swarm_api::assignment::Item;
 use swarm_api::id::{Id, IdBuf};
-use swarm_api::proxy_node::ExcludedDomains;
+use swarm_api::ingress::proxy_node::ExcludedDomains;
 use swarm_api::{
     BackendProtocol, HttpMiddleware, HttpServiceAssignment, Network, Node, Secret, Service, Task,
 };

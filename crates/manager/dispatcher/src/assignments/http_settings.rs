@@ -1,6 +1,6 @@
 //! The cluster's settings for the HTTP ingress.
 
-use swarm_api::proxy_node::ExcludedDomains;
+use swarm_api::ingress::proxy_node::ExcludedDomains;
 use swarm_api::{HttpSettings, Node};
 use swarm_raft_store::View;
 

@@ -8,8 +8,9 @@ use std::time::Duration;
 use parking_lot::{Mutex, MutexGuard};
 use swarm_access::error::ApiError;
 use swarm_api::id::Id;
+use swarm_api::text::sanitize;
 use swarm_api::time::{from_nanos, to_nanos};
-use swarm_api::{Node, Service, Task, id, sanitize};
+use swarm_api::{Node, Service, Task, id};
 use swarm_controller::clock::Clock;
 use swarm_raft_store::{ResolveError, Store, View};
 use swarm_rpc::{

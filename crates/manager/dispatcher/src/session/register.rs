@@ -3,7 +3,7 @@
 use ipnet::Ipv4Net;
 use swarm_access::error::ApiError;
 use swarm_api::id::IdBuf;
-use swarm_api::sanitize::{escape_single_line, truncate_middle};
+use swarm_api::text::sanitize::{escape_single_line, truncate_middle};
 use swarm_api::time::{UnixTime, to_proto};
 use swarm_api::{DiskPressure, Node, NodeDescription, NodeRole, NodeState, NodeTlsInfo, TunnelKey};
 use swarm_identity::ca::{issuing_digest, trusted_roots};
@@ -314,17 +314,17 @@ fn sanitize_description(reported: &NodeDescription, node: &Node) -> NodeDescript
         .retain(|path| is_plain_id(&path.node_id) && is_plain_id(&path.relay_id));
     sanitized.relayed_paths.truncate(MAX_RELAYED_PATHS);
     sanitized.client_ports.truncate(MAX_CLIENT_ADDRS);
-    swarm_api::floating_address::sanitize(&mut sanitized.floating_addresses);
-    swarm_api::port_owner::sanitize(&mut sanitized.port_owners);
-    sanitized.cdi_devices.retain(|name| swarm_api::host_access::is_cdi_name(name));
-    sanitized.cdi_devices.truncate(swarm_api::gpu::MAX_NODE_DEVICES);
+    swarm_api::network::floating_address::sanitize(&mut sanitized.floating_addresses);
+    swarm_api::network::port_owner::sanitize(&mut sanitized.port_owners);
+    sanitized.cdi_devices.retain(|name| swarm_api::container::host_access::is_cdi_name(name));
+    sanitized.cdi_devices.truncate(swarm_api::container::gpu::MAX_NODE_DEVICES);
     if let Some(engine) = &mut sanitized.engine {
-        engine.runtimes.retain(|name| swarm_api::runtime::check_name(name).is_ok());
-        engine.runtimes.truncate(swarm_api::runtime::MAX_NODE_RUNTIMES);
+        engine.runtimes.retain(|name| swarm_api::container::runtime::check_name(name).is_ok());
+        engine.runtimes.truncate(swarm_api::container::runtime::MAX_NODE_RUNTIMES);
     }
 
-    swarm_api::firewall::sanitize(&mut sanitized.firewall_blocks);
-    swarm_api::firewall::sanitize_closed(&mut sanitized.closed_ports);
+    swarm_api::network::firewall::sanitize(&mut sanitized.firewall_blocks);
+    swarm_api::network::firewall::sanitize_closed(&mut sanitized.closed_ports);
     sanitized.http_proxy_error = escape_single_line(&reported.http_proxy_error).into_owned();
     truncate_middle(&mut sanitized.http_proxy_error, MAX_PROXY_ERROR_LEN);
 

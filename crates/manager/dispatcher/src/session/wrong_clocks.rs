@@ -3,8 +3,9 @@
 
 use std::time::Duration;
 
+use swarm_api::Node;
 use swarm_api::id::IdBuf;
-use swarm_api::{Node, duration};
+use swarm_api::text::duration;
 use swarm_ca::MAX_SKEW;
 use swarm_problem::node::CLOCK_SKEW;
 use swarm_problem::{Object, Report};

@@ -4,6 +4,7 @@
 use futures::FutureExt;
 use prost::Message;
 use swarm_api::assignment::Item;
+use swarm_api::id::Id;
 use swarm_api::id::IdBuf;
 use swarm_orchestrator::testing::{on_network, publish_port};
 

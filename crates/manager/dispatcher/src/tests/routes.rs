@@ -272,7 +272,8 @@ fn site_arrives_with_its_revocations_and_is_disabled_for_older_proxies() {
     let (world, mut cache) = (World::unversioned(&["edge"]), HttpCache::default());
     let cluster_id = world.store.view().cluster().unwrap().id.clone();
     world.edit::<Cluster>(&cluster_id, |cluster| {
-        cluster.cluster_version = swarm_api::version::MinorVersion::of_binary().to_string();
+        cluster.cluster_version =
+            swarm_api::cluster::version::MinorVersion::of_binary().to_string();
         cluster.root_ca.get_or_insert_default().key_pem = "secret".into();
     });
     let route = swarm_spec::route::parse("a.test,sign-in=true").unwrap();

@@ -5,6 +5,7 @@ use std::sync::OnceLock;
 use prost_types::Timestamp;
 use swarm_api::id::Id;
 use swarm_api::time::UnixTime;
+use swarm_api::time::to_proto;
 use swarm_api::{Cluster, ManagerStatus, NodeTlsInfo, RemovedNode, RootCa};
 
 use super::*;

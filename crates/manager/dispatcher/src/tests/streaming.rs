@@ -20,6 +20,7 @@ use crate::assignments::Scope;
 use crate::assignments::affected::Affected;
 use crate::assignments::assignment_set::AssignmentSet;
 use crate::assignments::http::HttpCache;
+use crate::assignments::shared_item::KnownDigests;
 
 fn assignment_key(assignment: &Assignment) -> AssignmentKey {
     match assignment.item.as_ref().unwrap() {

@@ -1,6 +1,7 @@
 //! Tests for waking services that are scaled to zero.
 
 use swarm_api::{Autoscale, HttpRoute, ServiceSpec};
+use swarm_rpc::WakeServiceRequest;
 
 use super::*;
 

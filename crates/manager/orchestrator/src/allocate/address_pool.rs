@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use ipnet::{IpNet, Ipv4Net};
-use swarm_api::defaults;
+use swarm_api::service::defaults;
 
 use crate::pass::Pass;
 

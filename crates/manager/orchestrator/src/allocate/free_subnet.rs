@@ -4,7 +4,7 @@
 use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
-use swarm_api::subnet::is_catch_all;
+use swarm_api::network::subnet::is_catch_all;
 use swarm_api::{Network, Node};
 
 use super::address_pool::host_addresses;

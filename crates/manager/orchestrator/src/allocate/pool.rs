@@ -8,8 +8,9 @@ use std::sync::Arc;
 
 use ipnet::Ipv4Net;
 use swarm_api::id::{Id, IdBuf};
+use swarm_api::network::subnet;
 use swarm_api::object::Stored;
-use swarm_api::{IpamConfig, Network, Node, Service, Task, subnet};
+use swarm_api::{IpamConfig, Network, Node, Service, Task};
 
 use super::AllocationError;
 use super::address_pool::host_addresses;

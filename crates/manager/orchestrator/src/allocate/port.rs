@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use swarm_api::port::{conflicts_on_host, is_allocated_for};
+use swarm_api::network::port::{conflicts_on_host, is_allocated_for};
 use swarm_api::{PortConfig, Protocol, Service};
 
 use super::AllocationError;

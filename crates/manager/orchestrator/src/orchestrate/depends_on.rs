@@ -6,9 +6,10 @@
 
 use std::collections::BTreeSet;
 
+use swarm_api::service::defaults;
 use swarm_api::service_spec::Mode;
 use swarm_api::time::UnixTime;
-use swarm_api::{Dependency, DependencyCondition, RunState, Service, Task, TaskState, defaults};
+use swarm_api::{Dependency, DependencyCondition, RunState, Service, Task, TaskState};
 
 use crate::pass::Pass;
 use crate::pass::wake::WakeupTime;

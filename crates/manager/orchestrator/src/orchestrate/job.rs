@@ -5,10 +5,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use swarm_api::text::duration;
 use swarm_api::time::UnixTime;
 use swarm_api::{
     Concurrency, JobRun, JobStatus, ReplicatedJobMode, RunState, Schedule, Service, Task,
-    TaskState, duration, service_spec,
+    TaskState, service_spec,
 };
 
 use super::global::eligible_nodes;

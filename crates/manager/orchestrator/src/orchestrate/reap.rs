@@ -4,7 +4,8 @@
 use std::collections::BTreeSet;
 
 use swarm_api::id::{Id, IdBuf};
-use swarm_api::{FailureAction, RestartPolicy, Service, Task, TaskState, UpdateState, defaults};
+use swarm_api::service::defaults;
+use swarm_api::{FailureAction, RestartPolicy, Service, Task, TaskState, UpdateState};
 
 use crate::pass::Pass;
 use crate::slot::restart_policy::attempts_in_window;

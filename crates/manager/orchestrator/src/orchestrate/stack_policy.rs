@@ -5,8 +5,8 @@
 //! stopping. The policy is compared with the tasks in every pass, and not only when it changes,
 //! because a plan that predates the change can be committed after it.
 
-use swarm_api::constraint::Constraint;
 use swarm_api::id::Id;
+use swarm_api::service::constraint::Constraint;
 use swarm_api::{Node, Service, StackPolicy, Task, stack};
 use swarm_raft_store::View;
 

@@ -27,9 +27,10 @@ mod status;
 use std::time::Duration;
 
 use swarm_api::id::IdBuf;
-use swarm_api::port::conflicts_on_host;
+use swarm_api::network::port::conflicts_on_host;
+use swarm_api::service::defaults;
 use swarm_api::time::{UnixTime, to_std_or};
-use swarm_api::{PublishMode, Service, Task, TaskState, UpdateConfig, UpdateState, defaults};
+use swarm_api::{PublishMode, Service, Task, TaskState, UpdateConfig, UpdateState};
 
 use self::slot::{SlotUpdate, slot_updates};
 use self::status::{mark_started, resume, set_progress_message};

@@ -7,8 +7,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use swarm_api::container::mount;
 use swarm_api::id::Id;
-use swarm_api::{Node, Task, TaskSpec, TaskState, mount};
+use swarm_api::{Node, Task, TaskSpec, TaskState};
 use swarm_scheduler::{
     Candidate, ClusterView, Decision, Outcome, Predecessor, TaskGroup, schedule,
 };

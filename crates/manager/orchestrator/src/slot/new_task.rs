@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use swarm_api::container::userns;
 use swarm_api::id::IdBuf;
 use swarm_api::time::{UnixTime, to_proto};
 use swarm_api::{
-    DockerSocket, ReadinessCheck, Service, Task, TaskSpec, TaskState, TaskStatus, Userns, userns,
+    DockerSocket, ReadinessCheck, Service, Task, TaskSpec, TaskState, TaskStatus, Userns,
 };
 
 use super::node_condition::may_be_running;
@@ -89,7 +90,7 @@ pub(crate) fn create_task(
 
 /// Returns the value of [`Task::route_ports`] for the service's current routes.
 pub(crate) fn route_ports(service: &Service) -> Vec<u32> {
-    let routes = swarm_api::route::effective_routes(service).iter();
+    let routes = swarm_api::ingress::route::effective_routes(service).iter();
     let ports: BTreeSet<u32> = routes.map(|route| route.port).collect();
     ports.into_iter().collect()
 }

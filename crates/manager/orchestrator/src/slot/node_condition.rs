@@ -3,8 +3,9 @@
 
 use std::time::Duration;
 
+use swarm_api::service::defaults;
 use swarm_api::time::{UnixTime, to_std_or};
-use swarm_api::{Task, TaskState, defaults};
+use swarm_api::{Task, TaskState};
 
 use super::status_time;
 use crate::lease;

@@ -6,7 +6,7 @@
 //! way.
 
 use swarm_api::id::{Id, IdBuf};
-use swarm_api::readiness::{ContainerPort, ContainerPorts, format_ports, parse_ports};
+use swarm_api::service::readiness::{ContainerPort, ContainerPorts, format_ports, parse_ports};
 use swarm_api::{
     DeployResult, ReadinessCheck, ReadinessRequest, Service, Task, TaskSpec, TaskState, UpdateState,
 };

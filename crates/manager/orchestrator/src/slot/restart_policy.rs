@@ -4,8 +4,9 @@
 use std::borrow::Borrow;
 use std::time::Duration;
 
+use swarm_api::service::defaults;
 use swarm_api::time::{UnixTime, to_std, to_std_or};
-use swarm_api::{RestartCondition, RestartPolicy, Task, TaskState, defaults};
+use swarm_api::{RestartCondition, RestartPolicy, Task, TaskState};
 use swarm_throttle::Backoff;
 
 use super::node_condition::NodeCondition;

@@ -1,6 +1,6 @@
 //! Checks whether a task matches its service's current spec.
 
-use swarm_api::constraint::Constraint;
+use swarm_api::service::constraint::Constraint;
 use swarm_api::{EndpointSpec, Node, Placement, PortConfig, Service, ServiceSpec, Task, TaskSpec};
 use swarm_spec::volume::policy::{self, BACKUP_SWITCH_LABEL};
 use swarm_spec::volume::standby;

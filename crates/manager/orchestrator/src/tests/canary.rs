@@ -1,6 +1,6 @@
 //! Tests for the tasks and the traffic split of canary releases. The tests supply the verdicts.
 
-use swarm_api::canary::traffic_split;
+use swarm_api::service::canary::traffic_split;
 use swarm_api::{CanaryConfig, CanaryState, CanaryTimeoutAction, CanaryVerdict, Dependency};
 use tokio_util::sync::CancellationToken;
 

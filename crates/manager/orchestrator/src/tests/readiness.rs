@@ -1,6 +1,6 @@
 //! Tests for the evidence that an update requires of its new tasks.
 
-use swarm_api::readiness::{self, ContainerPort, ContainerPorts, format_ports};
+use swarm_api::service::readiness::{self, ContainerPort, ContainerPorts, format_ports};
 use swarm_api::time::{UnixTime, to_std};
 use swarm_api::{
     DeployOutcome, DeployResult, FailureAction, HttpRoute, ListeningSockets, ReadinessCheck,

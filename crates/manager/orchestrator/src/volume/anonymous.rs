@@ -11,7 +11,7 @@ use std::sync::LazyLock;
 
 use swarm_api::id::{Id, IdBuf};
 use swarm_api::object::Stored;
-use swarm_api::replica_data::{GATE, MAX_MOUNTS};
+use swarm_api::volume::replica_data::{GATE, MAX_MOUNTS};
 use swarm_api::{
     Annotations, AnonymousMount, AnonymousVolume, Mount, Node, ObservedVolume, Service, Task,
     TaskState, Volume, VolumeCondition, stack,

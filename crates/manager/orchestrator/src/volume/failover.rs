@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use swarm_api::id::Id;
 use swarm_api::object::Stored;
+use swarm_api::text::duration;
 use swarm_api::time::UnixTime;
 use swarm_api::{
     CopyRef, Node, Service, Standby, Task, TaskState, Volume, VolumeCondition, VolumeOperation,
-    VolumeOperationKind, VolumePhase, duration,
+    VolumeOperationKind, VolumePhase,
 };
 use swarm_raft_store::View;
 use swarm_spec::volume::claim;

@@ -6,12 +6,11 @@
 
 use std::path::Path;
 
+use swarm_api::container::mount;
 use swarm_api::id::Id;
 use swarm_api::object::Stored;
-use swarm_api::replica_data::{BIND_MOUNTS_LABEL, SHARED};
-use swarm_api::{
-    HostDirectory, Mount, Node, NodeAvailability, Service, Task, TaskSpec, TaskState, mount,
-};
+use swarm_api::volume::replica_data::{BIND_MOUNTS_LABEL, SHARED};
+use swarm_api::{HostDirectory, Mount, Node, NodeAvailability, Service, Task, TaskSpec, TaskState};
 use swarm_raft_store::View;
 use swarm_scheduler::matches_placement;
 use swarm_spec::volume::claim;

@@ -4,8 +4,9 @@
 
 use std::time::Duration;
 
+use swarm_api::text::duration;
 use swarm_api::time::UnixTime;
-use swarm_api::{Node, NodeRole, Volume, duration};
+use swarm_api::{Node, NodeRole, Volume};
 
 use crate::orchestrate::clock_skew::timeout_start;
 use crate::pass::Pass;

@@ -11,7 +11,7 @@
 
 use swarm_api::object::Stored;
 use swarm_api::snapshot_ref::Cause;
-use swarm_api::snapshots::{CAPTURE_TIMEOUT, upload_id};
+use swarm_api::stack::snapshots::{CAPTURE_TIMEOUT, upload_id};
 use swarm_api::time::UnixTime;
 use swarm_api::{
     RetainedCopy, Stack, Volume, VolumeOperation, VolumeOperationKind, VolumePhase, VolumeStage,

@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use swarm_api::mount::Sharing;
-use swarm_api::{Mount, Service, Volume, mount};
+use swarm_api::container::mount;
+use swarm_api::container::mount::Sharing;
+use swarm_api::{Mount, Service, Volume};
 use swarm_raft_store::View;
 use swarm_spec::volume::claim::{self, Claim};
 use swarm_spec::volume::policy::{self, NodeLoss};

@@ -17,7 +17,7 @@ async fn join_worker(remote: &TestManager) -> Credentials {
     let root = fetch_root(&addr, &token).await.unwrap();
     let channel = anonymous_channel(&addr, &root).await.unwrap();
     let (key, csr_der) = new_csr().unwrap();
-    let version = swarm_api::version::binary().into();
+    let version = swarm_api::cluster::version::binary().into();
     let request =
         IssueCertificateRequest { csr_der, token: token_text, version, ..Default::default() };
     let response =

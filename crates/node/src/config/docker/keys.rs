@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Result, Value, from_value};
-use swarm_api::runtime::is_external;
+use swarm_api::container::runtime::is_external;
 use swarm_engine::OciRuntime;
 
 /// Reason for a key that has no specific one.

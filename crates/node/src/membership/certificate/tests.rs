@@ -96,7 +96,7 @@ impl Cluster {
         let token: JoinToken = tokens.worker.parse().unwrap();
         let root = swarm_ca::fetch_root(&self.addr, &token).await.unwrap();
         let channel = swarm_ca::anonymous_channel(&self.addr, &root).await.unwrap();
-        let version = swarm_api::version::binary().into();
+        let version = swarm_api::cluster::version::binary().into();
         let request = IssueCertificateRequest {
             csr_der,
             token: tokens.worker,

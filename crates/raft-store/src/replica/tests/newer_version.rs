@@ -1,6 +1,6 @@
 //! Tests for data of a cluster version that is newer than the binary.
 
-use swarm_api::version::MinorVersion;
+use swarm_api::cluster::version::MinorVersion;
 
 use super::*;
 use crate::tables::version::tests::cluster;

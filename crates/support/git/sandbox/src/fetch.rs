@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use nix::sys::statvfs::statvfs;
-use swarm_api::gitops::url::GitUrl;
+use swarm_api::stack::gitops::url::GitUrl;
 use swarm_git::limits::{MAX_CHECKOUT_BYTES, MAX_CHECKOUT_FILES};
 use swarm_git::protocol::{Channel, GitRequest, GitResponse, OmittedPath};
 use swarm_git::{ErrorKind, Repository, SourceError, is_commit_id};

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use swarm_api::gitops::url::{GitUrl, Scheme};
+use swarm_api::stack::gitops::url::{GitUrl, Scheme};
 use swarm_git::{Credentials, ErrorKind, Repository, SourceError};
 
 use crate::git::{Git, HOME, write_private};

@@ -3,7 +3,7 @@
 //! The credentials and trusted keys of a stack belong to one server, and a repository must not make
 //! a manager contact others. Only submodules on the same server are therefore fetched.
 
-use swarm_api::gitops::url::GitUrl;
+use swarm_api::stack::gitops::url::GitUrl;
 use swarm_git::ErrorKind;
 
 use crate::git::Git;

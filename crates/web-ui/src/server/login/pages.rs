@@ -1,7 +1,7 @@
 //! The pages for visitors without a session. `login.js` submits their forms.
 
 use maud::{Html, html};
-use swarm_api::sign_in::MIN_PASSWORD_LEN;
+use swarm_api::cluster::sign_in::MIN_PASSWORD_LEN;
 
 use crate::asset;
 use crate::page::minimal_page;

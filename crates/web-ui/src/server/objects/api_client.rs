@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 use axum::extract::{Form, Query};
 use maud::{Html, html};
 use serde::Deserialize;
-use swarm_api::natural_sort::natural_cmp;
+use swarm_api::text::natural_sort::natural_cmp;
 use swarm_api::time::{to_nanos, to_proto, unix_nanos};
 use swarm_api::{ApiClient, ClientKind, ClientRole};
 use swarm_client::call;

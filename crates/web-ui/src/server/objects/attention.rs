@@ -6,7 +6,7 @@ use std::cmp::Reverse;
 use axum::extract::{Extension, Path, Query};
 use futures::future::join_all;
 use maud::{Html, html};
-use swarm_api::gitops::short_commit;
+use swarm_api::stack::gitops::short_commit;
 use swarm_api::time::UnixTime;
 use swarm_api::{Problem, StackRevision};
 use swarm_client::{CallError, Client, call};

@@ -79,7 +79,8 @@ fn state(status: &CertificateStatus) -> Html {
 
 /// Renders the state of a route's certificate, with a link to its row.
 pub fn state_link(route: &HttpRoute, status: &CertificateStatus) -> Html {
-    let url = api_path(&["certificates"], &[("q", swarm_api::certificate::name(&route.host))]);
+    let url =
+        api_path(&["certificates"], &[("q", swarm_api::ingress::certificate::name(&route.host))]);
     html! { a href=(url) { (state(status)) " " (status.issuer().label()) } }
 }
 

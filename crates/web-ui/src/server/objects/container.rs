@@ -4,7 +4,7 @@
 use axum::extract::{Path, Query};
 use maud::{Html, html};
 use serde::Deserialize;
-use swarm_api::natural_sort::natural_cmp;
+use swarm_api::text::natural_sort::natural_cmp;
 use swarm_api::{Node, id};
 use swarm_client::engine::{Engine, api_path};
 use swarm_docker_types::container::{ContainerInspect, ContainerSummary, MountPoint};

@@ -7,8 +7,9 @@ use swarm_client::engine::Engine;
 
 use super::context::{Context, READ_TIMEOUT};
 use crate::logs::{LogFilter, follow_container};
+use crate::server::Server;
 use crate::server::error::HttpError;
-use crate::server::{Server, last_event_id, sse_response};
+use crate::server::streams::{last_event_id, sse_response};
 use crate::session::User;
 use crate::terminal::ContainerRef;
 

@@ -11,7 +11,7 @@ use maud::html;
 use parking_lot::RwLockReadGuard;
 use serde::Deserialize;
 use swarm_api::Node;
-use swarm_api::sanitize::error_message;
+use swarm_api::text::sanitize::error_message;
 use swarm_client::Client;
 use swarm_client::engine::{Engine, EngineError, NodeError};
 

@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use axum::extract::Path;
 use maud::{Html, html};
-use swarm_api::natural_sort::natural_cmp;
 use swarm_api::stack;
+use swarm_api::text::natural_sort::natural_cmp;
 use swarm_docker_types::display::capitalize;
 
 use self::kind::{Configs, File, Kind};

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use axum::extract::{Path, Query};
 use maud::{Html, html};
 use swarm_api::Node;
-use swarm_api::natural_sort::natural_cmp;
+use swarm_api::text::natural_sort::natural_cmp;
 use swarm_client::engine::{Engine, EngineError, api_path};
 use swarm_docker_types::container::ContainerSummary;
 use swarm_docker_types::image::ImageSummary;

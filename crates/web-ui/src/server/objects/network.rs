@@ -4,10 +4,10 @@
 use axum::extract::{Form, Path, Query};
 use maud::{Html, html};
 use serde::Deserialize;
-use swarm_api::driver::Driver;
 use swarm_api::name::is_predefined_network;
-use swarm_api::natural_sort::natural_cmp;
+use swarm_api::network::driver::Driver;
 use swarm_api::object::Stored;
+use swarm_api::text::natural_sort::natural_cmp;
 use swarm_api::{IpamConfig, Network, NetworkSpec, Node, Service, Task};
 use swarm_client::call;
 use swarm_client::engine::Engine;

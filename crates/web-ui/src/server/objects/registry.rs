@@ -2,8 +2,9 @@
 
 use axum::extract::Query;
 use maud::{Html, html};
+use swarm_api::text::duration;
 use swarm_api::time::to_std;
-use swarm_api::{RegistryCache, RegistryImage, RegistryRetention, RetentionRule, duration};
+use swarm_api::{RegistryCache, RegistryImage, RegistryRetention, RetentionRule};
 use swarm_client::call;
 use swarm_rpc::{
     CollectRegistryGarbageRequest, GetClusterRequest, ListRegistryImagesRequest,

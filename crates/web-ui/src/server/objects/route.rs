@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use axum::extract::Path;
 use maud::{Html, html};
-use swarm_api::route::effective_routes;
+use swarm_api::ingress::route::effective_routes;
 use swarm_api::{BackendProtocol, CertificateStatus, HttpRoute, RouteScheme, Service};
 use swarm_client::call;
 use swarm_rpc::{GetUsageRequest, ListRoutesRequest, TrafficRate};
@@ -132,7 +132,7 @@ fn row(
     status: &LiveStatus,
 ) -> [Html; 9] {
     let summary = ServiceSummary::new(cluster, service, &[]);
-    let has_certificate = swarm_api::certificate::is_required(route);
+    let has_certificate = swarm_api::ingress::certificate::is_required(route);
     let certificate = if has_certificate { status.certificates.get(&route.host) } else { None };
     // A service without traffic has no entry, and is shown with rates of 0.
     let rate =

@@ -4,8 +4,8 @@
 use axum::extract::Query;
 use maud::{Html, html};
 use serde::Deserialize;
+use swarm_api::ingress::route::effective_routes;
 use swarm_api::object::{Stored, TASK_LABEL};
-use swarm_api::route::effective_routes;
 use swarm_client::engine::api_path;
 use swarm_client::{call, people};
 use swarm_docker_types::display::without_digest;

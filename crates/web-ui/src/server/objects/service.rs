@@ -2,9 +2,10 @@
 
 use axum::extract::Path;
 use maud::{Html, html};
-use swarm_api::mount::Type;
+use swarm_api::container::mount::Type;
+use swarm_api::text::size;
 use swarm_api::{
-    ContainerSpec, GpuRequest, Hook, Mount, NetworkAttachmentConfig, Resources, ServiceSpec, size,
+    ContainerSpec, GpuRequest, Hook, Mount, NetworkAttachmentConfig, Resources, ServiceSpec,
 };
 use swarm_client::call;
 use swarm_rpc::GetServiceRequest;

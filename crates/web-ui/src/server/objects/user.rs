@@ -8,7 +8,7 @@ use axum::routing::{get, post};
 use maud::{Html, html};
 use serde::Deserialize;
 use swarm_api::ClientRole;
-use swarm_api::site::VISITOR;
+use swarm_api::ingress::site::VISITOR;
 use swarm_client::{call, people};
 use swarm_rpc::{
     GetClusterRequest, InviteUserRequest, PersonStatus, RemoveApiClientRequest,

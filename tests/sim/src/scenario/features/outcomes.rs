@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use swarm_api::auto_update;
+use swarm_api::service::auto_update;
 use swarm_api::stack::REGISTRY_NAME;
 use swarm_raft_store::View;
 use swarm_rpc::prelude::*;

@@ -258,7 +258,7 @@ fn service_specs(digest: &str) -> Result<Vec<ServiceSpec>, SetupError> {
     container.mounts.push(swarm_spec::mount::parse_csv(MOUNT)?);
 
     let mut batch = operator::service_spec("batch", 8, 0);
-    swarm_api::auto_update::set_image(&mut batch, STORED_IMAGE, Vec::new());
+    swarm_api::service::auto_update::set_image(&mut batch, STORED_IMAGE, Vec::new());
     let placement = batch.task.get_or_insert_default().placement.get_or_insert_default();
     placement.constraints.push("node.labels.batch==true".to_owned());
 
@@ -274,7 +274,11 @@ fn service_specs(digest: &str) -> Result<Vec<ServiceSpec>, SetupError> {
 fn released_by_canary(name: &str, digest: &str) -> Result<ServiceSpec, SetupError> {
     let interval = Some(to_proto(SHORT_PERIOD));
     let mut spec = operator::service_spec(name, 2, 0);
-    swarm_api::auto_update::set_image(&mut spec, &format!("app:{TAG}@{digest}"), Vec::new());
+    swarm_api::service::auto_update::set_image(
+        &mut spec,
+        &format!("app:{TAG}@{digest}"),
+        Vec::new(),
+    );
     spec.auto_update = Some(AutoUpdate { semver: String::new(), interval });
 
     spec.routes.push(swarm_spec::route::parse(&format!("{name}.test:80"))?);

@@ -2,7 +2,8 @@
 
 use std::time::SystemTime;
 
-use swarm_api::{Task, TaskState, slot};
+use swarm_api::service::slot;
+use swarm_api::{Task, TaskState};
 use swarm_docker_types::display::{capitalize, waiting_reason};
 use swarm_docker_types::task::state;
 use swarm_rpc::{ExplainPlacementResponse, NodeFit};

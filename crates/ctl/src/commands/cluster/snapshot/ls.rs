@@ -39,7 +39,7 @@ fn row(file: &SnapshotFile, now: SystemTime) -> Record {
         .set("Index", file.index)
         .set("SavedSince", format_ago(file.saved_at.as_ref(), now))
         .set("SavedAt", rfc3339(file.saved_at.as_ref()))
-        .set("Size", swarm_api::size::format_decimal(file.size_bytes))
+        .set("Size", swarm_api::text::size::format_decimal(file.size_bytes))
 }
 
 #[cfg(test)]

@@ -4,7 +4,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
-use swarm_api::{id, size};
+use swarm_api::id;
+use swarm_api::text::size;
 use swarm_rpc::{SaveSnapshotRequest, SnapshotInfo, UploadSnapshotRequest};
 
 use super::key;

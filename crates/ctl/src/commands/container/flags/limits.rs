@@ -2,7 +2,7 @@
 
 use anyhow::{Result, bail};
 use clap::Args;
-use swarm_api::size::{SizeError, parse_ram};
+use swarm_api::text::size::{SizeError, parse_ram};
 use swarm_docker_types::container::{HostConfig, Resources, Ulimit};
 use swarm_spec::resource::parse_cpus;
 

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
-use swarm_api::sanitize::escape_single_line;
+use swarm_api::text::sanitize::escape_single_line;
 use swarm_platform::fs::owner_only_dir_builder;
 use swarm_rpc::StackPlan;
 

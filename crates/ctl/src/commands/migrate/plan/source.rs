@@ -8,7 +8,7 @@ use std::str::FromStr;
 
 use anyhow::{Context, Error, Result, bail};
 use futures::{FutureExt, future};
-use swarm_api::sanitize::escape_single_line;
+use swarm_api::text::sanitize::escape_single_line;
 use swarm_client::ssh::Destination;
 use swarm_docker_source::{
     AnonymousVolume, AssessedStack, Connection, Docker, DockerError, Snapshot, Target, assess,

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use clap::Args;
-use swarm_api::{AutoUpdate, ServiceSpec, duration, time};
+use swarm_api::text::duration;
+use swarm_api::{AutoUpdate, ServiceSpec, time};
 
 // Options that set `ServiceSpec::auto_update`.
 #[derive(Args, Debug, Default, PartialEq)]

@@ -51,7 +51,7 @@ fn parse_number(key: &str, value: &str) -> Result<u64> {
 }
 
 fn parse_duration(key: &str, value: &str) -> Result<prost_types::Duration> {
-    swarm_api::duration::parse(value).map(to_proto).map_err(|error| anyhow!("{key}: {error}"))
+    swarm_api::text::duration::parse(value).map(to_proto).map_err(|error| anyhow!("{key}: {error}"))
 }
 
 #[cfg(test)]

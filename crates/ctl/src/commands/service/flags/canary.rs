@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use clap::Args;
+use swarm_api::service::canary;
+use swarm_api::text::duration;
 use swarm_api::time::to_proto;
-use swarm_api::{CanaryConfig, CanaryTimeoutAction, ServiceSpec, canary, duration};
+use swarm_api::{CanaryConfig, CanaryTimeoutAction, ServiceSpec};
 
 // Options that set `ServiceSpec::canary`.
 #[derive(Args, Debug, Default, PartialEq)]

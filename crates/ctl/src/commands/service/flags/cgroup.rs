@@ -3,8 +3,8 @@
 use anyhow::Result;
 use clap::Args;
 use swarm_api::TaskSpec;
-use swarm_api::cgroup::quota_to_nano_cpus;
-use swarm_api::size::parse_ram;
+use swarm_api::container::cgroup::quota_to_nano_cpus;
+use swarm_api::text::size::parse_ram;
 
 use crate::input::block_io::BlockIoFlags;
 

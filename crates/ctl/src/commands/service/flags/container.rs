@@ -5,9 +5,8 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::Args;
-use swarm_api::{
-    ContainerSpec, Device, DockerSocket, Privileges, Userns, docker_socket, host_access, userns,
-};
+use swarm_api::container::{docker_socket, host_access, userns};
+use swarm_api::{ContainerSpec, Device, DockerSocket, Privileges, Userns};
 
 use crate::input;
 
@@ -51,7 +50,7 @@ pub struct ContainerFlags {
     #[arg(long, value_name = "SIGNAL")]
     stop_signal: Option<String>,
     /// Time between the stop signal and SIGKILL (default: 10s)
-    #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
+    #[arg(long, value_name = "DURATION", value_parser = swarm_api::text::duration::parse)]
     stop_grace_period: Option<Duration>,
     /// Add Linux capabilities
     #[arg(long, value_name = "CAPABILITY")]

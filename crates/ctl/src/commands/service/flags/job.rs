@@ -35,7 +35,7 @@ pub struct JobFlags {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100))]
     history: Option<u32>,
     /// Time after which a scheduled run is stopped and fails (default: 0s, for no limit)
-    #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
+    #[arg(long, value_name = "DURATION", value_parser = swarm_api::text::duration::parse)]
     run_timeout: Option<Duration>,
 }
 

@@ -3,7 +3,8 @@
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
-use swarm_api::{Dependency, DependencyCondition, Hook, ServiceSpec, duration, name, time};
+use swarm_api::text::duration;
+use swarm_api::{Dependency, DependencyCondition, Hook, ServiceSpec, name, time};
 
 use super::{container_mut, task_mut};
 

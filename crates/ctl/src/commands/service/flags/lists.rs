@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, HashMap};
 
 use anyhow::{Context, Result, bail};
+use swarm_api::service::{constraint, defaults};
 use swarm_api::{
     ConfigReference, FileTarget, NetworkAttachmentConfig, PlacementPreference, PortConfig,
-    SecretReference, Ulimit, constraint, defaults,
+    SecretReference, Ulimit,
 };
 
 /// Parses `KEY=VALUE` entries. A bare key takes its value from `lookup` and is omitted if unset.
@@ -128,7 +129,7 @@ pub fn parse_preference(flag: &str) -> Result<PlacementPreference> {
 pub fn parse_ports(flags: &[String]) -> Result<Vec<PortConfig>> {
     let mut configs = Vec::new();
     for flag in flags {
-        configs.extend(swarm_api::port::parse(flag)?);
+        configs.extend(swarm_api::network::port::parse(flag)?);
     }
     Ok(configs)
 }

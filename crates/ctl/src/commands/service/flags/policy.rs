@@ -41,13 +41,13 @@ pub struct RestartFlags {
     #[arg(long, value_enum, value_name = "CONDITION")]
     restart_condition: Option<RestartConditionFlag>,
     /// Delay between restart attempts (default: 5s, growing to 30s)
-    #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
+    #[arg(long, value_name = "DURATION", value_parser = swarm_api::text::duration::parse)]
     restart_delay: Option<Duration>,
     /// Limit on restart attempts (0 = unlimited)
     #[arg(long, value_name = "N")]
     restart_max_attempts: Option<u64>,
     /// Period over which restart attempts are counted (0s = unbounded)
-    #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
+    #[arg(long, value_name = "DURATION", value_parser = swarm_api::text::duration::parse)]
     restart_window: Option<Duration>,
 }
 
@@ -90,13 +90,13 @@ pub struct UpdatePolicyFlags {
     #[arg(long, value_name = "N")]
     update_parallelism: Option<u64>,
     /// Delay between updates (default: 0s)
-    #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
+    #[arg(long, value_name = "DURATION", value_parser = swarm_api::text::duration::parse)]
     update_delay: Option<Duration>,
     /// Time to watch each updated task for failures (default: 5s)
-    #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
+    #[arg(long, value_name = "DURATION", value_parser = swarm_api::text::duration::parse)]
     update_monitor: Option<Duration>,
     /// Time for an updated task to become ready (default: 2m)
-    #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
+    #[arg(long, value_name = "DURATION", value_parser = swarm_api::text::duration::parse)]
     update_ready_timeout: Option<Duration>,
     /// Action on update failure (default: pause)
     #[arg(long, value_enum, value_name = "ACTION")]
@@ -137,13 +137,13 @@ pub struct RollbackPolicyFlags {
     #[arg(long, value_name = "N")]
     rollback_parallelism: Option<u64>,
     /// Delay between task rollbacks (default: 0s)
-    #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
+    #[arg(long, value_name = "DURATION", value_parser = swarm_api::text::duration::parse)]
     rollback_delay: Option<Duration>,
     /// Time to watch each rolled-back task for failures (default: 5s)
-    #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
+    #[arg(long, value_name = "DURATION", value_parser = swarm_api::text::duration::parse)]
     rollback_monitor: Option<Duration>,
     /// Time for a rolled-back task to become ready (default: 2m)
-    #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
+    #[arg(long, value_name = "DURATION", value_parser = swarm_api::text::duration::parse)]
     rollback_ready_timeout: Option<Duration>,
     /// Action on rollback failure (default: pause)
     #[arg(long, value_enum, value_name = "ACTION")]

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use swarm_api::TaskSpec;
-use swarm_api::size::parse_ram;
+use swarm_api::text::size::parse_ram;
 use swarm_spec::resource::parse_cpus;
 
 // Resource options for `service create` and `service update`. CPU values are in nano-CPUs and

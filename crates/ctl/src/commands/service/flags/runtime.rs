@@ -3,7 +3,8 @@
 
 use anyhow::{Result, bail};
 use clap::Args;
-use swarm_api::{ContainerSpec, GpuRequest, HostAccess, IpcMode, PullPolicy, gpu, host_access};
+use swarm_api::container::{gpu, host_access};
+use swarm_api::{ContainerSpec, GpuRequest, HostAccess, IpcMode, PullPolicy};
 
 use crate::input::labels;
 
@@ -78,7 +79,7 @@ impl RuntimeFlags {
             if name == gpu::NVIDIA_RUNTIME {
                 bail!("nvidia is not a runtime: use --gpus");
             }
-            container.runtime = swarm_api::runtime::canonical(name).to_owned();
+            container.runtime = swarm_api::container::runtime::canonical(name).to_owned();
         }
         if let Some(name) = &self.domainname {
             container.domainname.clone_from(name);

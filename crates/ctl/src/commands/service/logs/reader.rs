@@ -6,7 +6,7 @@ use std::io::{Write, stderr, stdout};
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use swarm_api::sanitize::escape_single_line;
+use swarm_api::text::sanitize::escape_single_line;
 use swarm_api::time::{from_nanos, to_nanos};
 use swarm_client::is_transient;
 use swarm_rpc::{

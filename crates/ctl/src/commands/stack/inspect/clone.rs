@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 use swarm_api::StackClone;
-use swarm_api::stack_clone::Scrub;
+use swarm_api::stack::stack_clone::Scrub;
 use swarm_docker_types::time::rfc3339;
 
 /// Options and state of a clone.

@@ -1,8 +1,9 @@
 //! The `Follow` section of `swarmctl stack inspect`.
 
 use serde::Serialize;
-use swarm_api::gitops::WEBHOOK_PATH;
-use swarm_api::{StackFollow, SyncError, duration};
+use swarm_api::stack::gitops::WEBHOOK_PATH;
+use swarm_api::text::duration;
+use swarm_api::{StackFollow, SyncError};
 use swarm_docker_types::time::rfc3339;
 
 /// Spec and status of a followed stack.

@@ -5,7 +5,7 @@ use std::time::SystemTime;
 use anyhow::Result;
 use clap::Args;
 use swarm_api::id::short;
-use swarm_api::size::format_decimal;
+use swarm_api::text::size::format_decimal;
 use swarm_client::snapshot::{cause_name, state_name};
 use swarm_docker_types::display::format_ago;
 use swarm_docker_types::time::rfc3339;

@@ -4,7 +4,7 @@ use std::time::SystemTime;
 
 use anyhow::Result;
 use swarm_api::id::short;
-use swarm_api::size::format_decimal;
+use swarm_api::text::size::format_decimal;
 use swarm_docker_types::container::ContainerSummary;
 use swarm_docker_types::display::format_ago;
 use swarm_docker_types::image::ImageSummary;

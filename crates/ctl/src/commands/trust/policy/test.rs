@@ -29,7 +29,8 @@ async fn test(client: &Client, image: &str) -> Result<String> {
     let Some(rule) = response.rule else { return Ok(format!("{image}: allowed, no rule matches")) };
 
     if response.violation.is_empty() {
-        let pinned = response.evidence.and_then(|evidence| swarm_api::trust::pin(image, &evidence));
+        let pinned =
+            response.evidence.and_then(|evidence| swarm_api::image::trust::pin(image, &evidence));
         let image = pinned.as_deref().unwrap_or(image);
         return Ok(format!("{image}: allowed by the rule for {}", rule.prefix));
     }

@@ -4,7 +4,7 @@ use anyhow::Result;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use swarm_api::id;
-use swarm_api::size::format_decimal;
+use swarm_api::text::size::format_decimal;
 use swarm_rpc::BackupVolumeRequest;
 
 use crate::client::{Client, call};

@@ -3,7 +3,7 @@
 use anyhow::Result;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
-use swarm_api::size::format_decimal;
+use swarm_api::text::size::format_decimal;
 use swarm_api::{Backup, id};
 use swarm_docker_types::time::rfc3339;
 use swarm_rpc::ListBackupsRequest;

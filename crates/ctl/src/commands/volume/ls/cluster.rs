@@ -7,7 +7,7 @@ use std::time::SystemTime;
 use anyhow::Result;
 use swarm_api::Standby;
 use swarm_api::object::Stored;
-use swarm_api::size::format_decimal;
+use swarm_api::text::size::format_decimal;
 use swarm_client::volume::describe_progress;
 use swarm_docker_types::display::format_ago;
 use swarm_docker_types::volume::Volume;

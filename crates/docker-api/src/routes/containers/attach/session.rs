@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures::StreamExt;
-use swarm_api::one_off::is_one_off;
+use swarm_api::service::one_off::is_one_off;
 use swarm_engine::{ContainerState, Output, Phase, SessionInput};
 use swarm_standalone::host_config::ContainerSettings;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, copy, sink, split};

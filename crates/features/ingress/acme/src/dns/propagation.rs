@@ -8,7 +8,8 @@ use std::time::Duration;
 use futures::future::join_all;
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::{Name, RData, RecordType};
-use swarm_api::{CertificateProblem, DnsChallengeRecord, DnsProvider, duration};
+use swarm_api::text::duration;
+use swarm_api::{CertificateProblem, DnsChallengeRecord, DnsProvider};
 use swarm_throttle::Backoff;
 use tokio::time::{Instant, sleep};
 

@@ -1,6 +1,6 @@
 //! Seeded simulations of whole releases, which evaluate the requests as often as the leader does.
 
-use swarm_api::latency;
+use swarm_api::ingress::latency;
 use swarm_dispatcher::traffic::{TrafficCounts, VersionCounts};
 
 use super::*;

@@ -3,7 +3,7 @@
 
 use http::Uri;
 use swarm_access::error::ApiError;
-use swarm_api::scanner::{GRYPE, NOT_SET_UP, SYFT};
+use swarm_api::image::scanner::{GRYPE, NOT_SET_UP, SYFT};
 use swarm_api::{ImageAccess, ScannerConfig, ScannerTool};
 use swarm_control::context::{ControlContext, stored_cluster};
 use swarm_control::image_query::ImageQuery;

@@ -69,7 +69,8 @@ fn is_expired(view: &View, job: &Service, now: UnixTime) -> bool {
 mod tests {
     use std::time::SystemTime;
 
-    use swarm_api::{Annotations, ReplicatedJobMode, ServiceSpec, one_off, service_spec};
+    use swarm_api::service::one_off;
+    use swarm_api::{Annotations, ReplicatedJobMode, ServiceSpec, service_spec};
 
     use super::*;
 

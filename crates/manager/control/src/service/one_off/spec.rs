@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use swarm_api::container::mount;
 use swarm_api::object::Stored;
+use swarm_api::service::one_off;
 use swarm_api::{
     Annotations, ContainerSpec, HealthConfig, HostAccess, LogDriver, Mount, Placement,
     ReplicatedJobMode, RestartCondition, RestartPolicy, Service, ServiceSpec, Task, TaskSpec,
-    TaskState, Userns, mount, one_off, service_spec, stack,
+    TaskState, Userns, service_spec, stack,
 };
 use swarm_raft_store::View;
 use swarm_rpc::RunOneOffRequest;

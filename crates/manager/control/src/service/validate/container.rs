@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use swarm_access::error::ApiError;
-use swarm_api::mount::Sharing;
+use swarm_api::container::mount::Sharing;
+use swarm_api::container::{hook, host_access};
+use swarm_api::service::task_check;
 use swarm_api::time::to_std;
 use swarm_api::*;
 use swarm_reference::ImageRef;
@@ -110,7 +112,8 @@ fn check_propagation(mount: &Mount) -> Result<(), ApiError> {
 
 /// Rejects secrets or configs with duplicate target paths, and invalid variable targets.
 fn check_file_targets(container: &ContainerSpec) -> Result<(), ApiError> {
-    swarm_api::env_secret::check_targets(container).map_err(|error| invalid(error.to_string()))?;
+    swarm_api::container::env_secret::check_targets(container)
+        .map_err(|error| invalid(error.to_string()))?;
 
     let mut names = BTreeMap::new();
     for file in file_target::files(container) {

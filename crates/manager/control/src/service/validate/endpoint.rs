@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use swarm_access::error::ApiError;
-use swarm_api::port::host_addresses;
+use swarm_api::network::port::host_addresses;
 use swarm_api::{EndpointMode, EndpointSpec, LbPolicy, PortConfig, Protocol, PublishMode};
 
 use super::invalid;

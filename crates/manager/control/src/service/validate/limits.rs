@@ -5,7 +5,7 @@ use prost::Message;
 use swarm_access::error::ApiError;
 use swarm_api::ServiceSpec;
 use swarm_api::limits::MAX_OBJECT_BYTES;
-use swarm_api::port::MAX_PORTS_PER_SERVICE;
+use swarm_api::network::port::MAX_PORTS_PER_SERVICE;
 
 /// Maximum number of entries per list.
 const MAX_ENTRIES_PER_LIST: usize = 1000;

@@ -5,7 +5,8 @@
 use std::collections::BTreeSet;
 
 use swarm_access::error::ApiError;
-use swarm_api::{Mount, ServiceSpec, mount, name};
+use swarm_api::container::mount;
+use swarm_api::{Mount, ServiceSpec, name};
 use swarm_template::{Context, Expander};
 
 use super::invalid;

@@ -1,4 +1,4 @@
-use swarm_api::mount::Type;
+use swarm_api::container::mount::Type;
 
 use super::*;
 

@@ -1,6 +1,6 @@
 //! A cluster of version 0.1 keeps its format, and its finalization loses nothing.
 
-use swarm_api::version::MinorVersion;
+use swarm_api::cluster::version::MinorVersion;
 use swarm_api::{ClientKind, StoredClient, StoredProvider, StoredSession, UserCredential};
 use swarm_rpc::{GetClusterRequest, RequireSecondFactorRequest};
 

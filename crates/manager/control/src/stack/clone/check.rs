@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use swarm_access::error::ApiError;
+use swarm_api::ingress::route::effective_routes;
 use swarm_api::object::Stored;
-use swarm_api::route::effective_routes;
+use swarm_api::stack::stack_clone::Allowance;
 use swarm_api::stack::{namespace, stack_of};
-use swarm_api::stack_clone::Allowance;
 use swarm_api::{Network, Service, Stack, Task};
 use swarm_raft_store::{Transaction, View};
 

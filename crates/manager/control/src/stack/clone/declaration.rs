@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use swarm_access::error::ApiError;
-use swarm_api::mount::Type;
+use swarm_api::container::mount::Type;
 use swarm_api::name::is_predefined_network;
 use swarm_api::object::Stored;
-use swarm_api::stack_clone::Allowance;
+use swarm_api::stack::stack_clone::Allowance;
 use swarm_api::{
     Annotations, Driver, Mount, NetworkDeclaration, NetworkSpec, Service, ServiceDeclaration,
     ServiceSpec, StackClone, StackSpec,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use swarm_access::error::ApiError;
 use swarm_api::snapshot_ref::Cause;
-use swarm_api::stack_clone::{Scrub, scrub_job};
+use swarm_api::stack::stack_clone::{Scrub, scrub_job};
 use swarm_raft_store::View;
 use swarm_rpc::prelude::*;
 

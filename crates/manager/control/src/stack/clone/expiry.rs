@@ -6,7 +6,7 @@ use std::time::Duration;
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::stack::namespace;
-use swarm_api::stack_clone::Scrub;
+use swarm_api::stack::stack_clone::Scrub;
 use swarm_api::time::UnixTime;
 use swarm_api::{Stack, Task, Volume};
 use swarm_controller::changes::affects;

@@ -6,11 +6,10 @@
 use std::collections::BTreeSet;
 
 use swarm_access::error::ApiError;
-use swarm_api::policy::PermissionKind;
-use swarm_api::stack_clone::{Allowance, InvalidAllowance, Scrub};
-use swarm_api::{
-    ContainerSpec, HostAccess, NetworkRules, ServiceSpec, StackClone, TaskSpec, userns,
-};
+use swarm_api::container::userns;
+use swarm_api::stack::policy::PermissionKind;
+use swarm_api::stack::stack_clone::{Allowance, InvalidAllowance, Scrub};
+use swarm_api::{ContainerSpec, HostAccess, NetworkRules, ServiceSpec, StackClone, TaskSpec};
 use swarm_network_policy::{Rule, Selector};
 use swarm_spec::{log_driver, permission};
 

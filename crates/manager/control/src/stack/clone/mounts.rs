@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::path::{Component, Path};
 
 use swarm_access::error::ApiError;
-use swarm_api::mount::{Type, is_local_driver};
-use swarm_api::stack_clone::Allowance;
+use swarm_api::container::mount::{Type, is_local_driver};
+use swarm_api::stack::stack_clone::Allowance;
 use swarm_api::{Mount, ServiceSpec};
 use swarm_spec::volume::{policy, standby};
 

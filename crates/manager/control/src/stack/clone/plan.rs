@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
-use swarm_api::policy::{Permission, PermissionKind, grant_command};
+use swarm_api::stack::policy::{Permission, PermissionKind, grant_command};
+use swarm_api::stack::stack_clone::{Scrub, parent_among};
 use swarm_api::stack::strip_prefix;
-use swarm_api::stack_clone::{Scrub, parent_among};
+use swarm_api::text::duration;
 use swarm_api::time::{UnixTime, to_std};
-use swarm_api::{ApiClient, CloneSpec, Stack, StackClone, Volume, duration, name};
+use swarm_api::{ApiClient, CloneSpec, Stack, StackClone, Volume, name};
 use swarm_raft_store::View;
 use swarm_spec::route::canonical_host;
 

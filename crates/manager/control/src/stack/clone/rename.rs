@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use swarm_api::mount::Type;
+use swarm_api::container::mount::Type;
 use swarm_api::stack::NAMESPACE_LABEL;
 use swarm_api::{Annotations, ContainerSpec, HttpRoute, Mount, ServiceSpec, StackSpec};
 use swarm_network_policy::{Rule, Selector};

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_access::error::ApiError;
-use swarm_api::readiness::{self, ContainerPort};
+use swarm_api::service::readiness::{self, ContainerPort};
 use swarm_api::service_spec::Mode;
 use swarm_api::{CloneHost, HttpSignIn, ReplicatedMode, RouteScheme, Service, ServiceSpec};
 

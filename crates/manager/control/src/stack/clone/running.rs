@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use swarm_api::id::Id;
-use swarm_api::image_access::repository_of;
+use swarm_api::image::image_access::repository_of;
 use swarm_api::object::Stored;
 use swarm_api::{
     Config, ConfigDeclaration, ContainerSpec, ImageAccess, NetworkDeclaration, RegistryAuth,

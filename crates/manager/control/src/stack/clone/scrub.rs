@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use swarm_access::error::ApiError;
-use swarm_api::mount::SHARING_LABEL;
+use swarm_api::container::mount::SHARING_LABEL;
 use swarm_api::service_spec::Mode;
-use swarm_api::stack_clone::scrub_job;
+use swarm_api::stack::stack_clone::scrub_job;
 use swarm_api::{
     Annotations, CloneScrub, Dependency, DependencyCondition, JobRun, NetworkRules,
     RestartCondition, RestartPolicy, RunState, Service, ServiceDeclaration, ServiceSpec, StackSpec,
@@ -86,7 +86,7 @@ fn job_like(template: Option<ServiceSpec>, command: &str) -> ServiceSpec {
 
     // A node starts a one-off task only once a client has attached to it.
     let container = task.container.get_or_insert_default();
-    container.labels.remove(swarm_api::one_off::LABEL);
+    container.labels.remove(swarm_api::service::one_off::LABEL);
 
     // The job must run next to the only writer of a volume.
     for mount in &mut container.mounts {

@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
+use swarm_api::service::auto_update;
 use swarm_api::snapshot_ref::Cause;
-use swarm_api::snapshots::MAX_SNAPSHOTS;
-use swarm_api::{Service, Stack, auto_update};
+use swarm_api::stack::snapshots::MAX_SNAPSHOTS;
+use swarm_api::{Service, Stack};
 use swarm_raft_store::{Transaction, View};
 use swarm_rpc::stack_snapshot::State;
 

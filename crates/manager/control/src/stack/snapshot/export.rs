@@ -5,7 +5,7 @@ use swarm_access::error::ApiError;
 use swarm_api::id::Id;
 use swarm_api::object::Stored;
 use swarm_api::snapshot_ref::Cause;
-use swarm_api::snapshots::upload_id;
+use swarm_api::stack::snapshots::upload_id;
 use swarm_raft_store::{Transaction, View};
 use swarm_rpc::prelude::*;
 

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
+use swarm_api::service::auto_update;
 use swarm_api::stack::NAMESPACE_LABEL;
-use swarm_api::{Mount, Service, Stack, StackManifest, Volume, auto_update};
+use swarm_api::{Mount, Service, Stack, StackManifest, Volume};
 use swarm_orchestrator::volume::effect::{Data, written};
 use swarm_raft_store::View;
 use swarm_spec::volume::accept::{self, Danger, EffectName};

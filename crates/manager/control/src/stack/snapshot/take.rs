@@ -6,7 +6,7 @@ use futures::future::BoxFuture;
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::snapshot_ref::Cause;
-use swarm_api::snapshots::{MAX_DURATION, MAX_SNAPSHOTS};
+use swarm_api::stack::snapshots::{MAX_DURATION, MAX_SNAPSHOTS};
 use swarm_raft_store::{Transaction, View};
 use swarm_rpc::prelude::*;
 use swarm_rpc::stack_snapshot::State;

@@ -1,5 +1,8 @@
 //! User namespaces, and stacks with host access.
 
+use swarm_api::container::userns;
+use swarm_api::service::one_off;
+
 use super::*;
 use crate::tests::placement::{context_with_nodes, converge};
 

@@ -86,7 +86,8 @@ async fn denial_names_the_command_that_allows_the_setting() {
         let mut spec = stack_service("shop_web", "shop");
         change(&mut spec);
 
-        let command = swarm_api::policy::grant_command("shop", &[permission.parse().unwrap()]);
+        let command =
+            swarm_api::stack::policy::grant_command("shop", &[permission.parse().unwrap()]);
         assert_denied(create_service(&ci, spec.clone()).await, &command);
         assert_denied(create_service(&root, spec.clone()).await, &command);
 

@@ -1,8 +1,8 @@
 //! Stack quotas.
 
 use swarm_api::id::Id;
-use swarm_api::quota::{Resource, UNLIMITED};
 use swarm_api::service_spec::Mode;
+use swarm_api::stack::quota::{Resource, UNLIMITED};
 use swarm_spec::mount;
 
 use super::*;

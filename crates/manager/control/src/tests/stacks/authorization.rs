@@ -1,5 +1,7 @@
 //! Stack requests by operators and viewers.
 
+use swarm_api::container::mount;
+
 use super::*;
 
 fn viewer(root: &ControlContext) -> ControlContext {

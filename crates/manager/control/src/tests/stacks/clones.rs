@@ -1,6 +1,6 @@
 //! Clones and rehearsals of the stack `shop`. The tests play the part of the orchestrator.
 
-use swarm_api::stack_clone::Scrub;
+use swarm_api::stack::stack_clone::Scrub;
 use swarm_api::time::UnixTime;
 use swarm_controller::Controller;
 use swarm_controller::clock::Clock;
@@ -225,7 +225,7 @@ async fn clone_serves_only_after_its_scrub_job_has_completed() {
 
     let job = stored::<Service>(&context, "copy_clone-scrub");
     assert_eq!(job.container().unwrap().args, ["rm /data/users"]);
-    assert!(!swarm_api::one_off::is_one_off(&job.container().unwrap().labels));
+    assert!(!swarm_api::service::one_off::is_one_off(&job.container().unwrap().labels));
     let run = JobRun { iteration: 1, state: RunState::Complete.into(), ..JobRun::default() };
     let complete =
         |job: &mut Service| job.job_status.get_or_insert_default().runs = vec![run.clone()];

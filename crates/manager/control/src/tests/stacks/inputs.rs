@@ -1,6 +1,6 @@
 //! The inputs that revisions record, and what a deployment or rollback keeps.
 
-use swarm_api::version::MinorVersion;
+use swarm_api::cluster::version::MinorVersion;
 
 use super::*;
 use crate::testing::volumes::{add_nodes, add_volume, edit, with_mounts};

@@ -811,7 +811,7 @@ fn one_off_job_is_neither_recorded_nor_pruned() {
         shop.release("app:1", PAUSE, 20).await;
 
         let mut annotations = labeled("shop_web-run", "shop").unwrap();
-        annotations.labels.insert(swarm_api::one_off::LABEL.into(), "shop_web".into());
+        annotations.labels.insert(swarm_api::service::one_off::LABEL.into(), "shop_web".into());
         let spec = Some(ServiceSpec {
             annotations: Some(annotations),
             mode: Some(service_spec::Mode::ReplicatedJob(ReplicatedJobMode::default())),

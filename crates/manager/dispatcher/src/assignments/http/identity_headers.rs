@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use swarm_api::site::IDENTITY_HEADERS;
+use swarm_api::ingress::site::IDENTITY_HEADERS;
 use swarm_api::{BackendProtocol, HttpRoute};
 
 /// Credentials that the application verifies itself. An open route for its API must pass them on.

@@ -3,8 +3,8 @@
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
-use swarm_api::canary::traffic_split;
-use swarm_api::route::effective_routes;
+use swarm_api::ingress::route::effective_routes;
+use swarm_api::service::canary::traffic_split;
 use swarm_api::{
     HttpBackend, HttpBasicAuth, HttpForwardAuth, HttpServiceAssignment, Secret, Service,
     SiteAuthority, Task,

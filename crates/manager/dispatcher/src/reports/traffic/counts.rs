@@ -1,7 +1,7 @@
 //! Cumulative request counts.
 
 use swarm_api::HttpTraffic;
-use swarm_api::latency::fine::{self, BUCKET_COUNT};
+use swarm_api::ingress::latency::fine::{self, BUCKET_COUNT};
 
 /// Requests of one or more versions of a service, summed over all nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -9,7 +9,7 @@ pub struct TrafficCounts {
     pub requests: u64,
     /// Requests that failed because of the task. At most `requests`.
     pub errors: u64,
-    /// See [`swarm_api::latency::fine`]. The sum is at most `requests`.
+    /// See [`swarm_api::ingress::latency::fine`]. The sum is at most `requests`.
     pub latency_buckets: [u64; BUCKET_COUNT],
 }
 

@@ -2,6 +2,7 @@
 
 use swarm_api::TunnelKey;
 use swarm_api::id::Id;
+use swarm_rpc::SessionMessage;
 use tonic::transport::server::TcpConnectInfo;
 
 use super::*;
@@ -328,7 +329,9 @@ fn world_with_joined_nodes(nodes: &[(&str, &str)]) -> World {
 
 fn owns_hostname(world: &World, id: &str, hostname: &str) -> bool {
     let constraint = format!("node.hostname=={hostname}");
-    swarm_api::constraint::Constraint::parse(&constraint).unwrap().matches(&world.get_node(id))
+    swarm_api::service::constraint::Constraint::parse(&constraint)
+        .unwrap()
+        .matches(&world.get_node(id))
 }
 
 #[tokio::test(start_paused = true)]

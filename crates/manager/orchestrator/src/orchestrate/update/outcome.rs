@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use swarm_api::id::IdBuf;
 use swarm_api::object::Stored;
+use swarm_api::service::defaults;
 use swarm_api::time::to_std_or;
 use swarm_api::{
     DeployOutcome, DeployResult, FailureAction, RequestVerdict, Service, Task, TaskState,
-    UpdateState, defaults,
+    UpdateState,
 };
 use swarm_spec::volume::accept;
 use swarm_spec::volume::claim::{self, Claim};

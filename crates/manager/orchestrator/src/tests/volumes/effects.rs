@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 
 use proptest::prelude::*;
-use swarm_api::mount::Sharing;
+use swarm_api::container::mount::Sharing;
 use swarm_api::object::Stored;
 use swarm_api::{FailureAction, UpdateConfig};
 use swarm_spec::volume::accept::{Danger, EffectName};

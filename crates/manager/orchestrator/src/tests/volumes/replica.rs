@@ -1,8 +1,8 @@
 //! Data stays with its replica: anonymous volumes and host directories, on a model of the nodes.
 
 use proptest::prelude::*;
-use swarm_api::replica_data::{BIND_MOUNTS_LABEL, SHARED};
 use swarm_api::volume::MAINTENANCE_LABEL;
+use swarm_api::volume::replica_data::{BIND_MOUNTS_LABEL, SHARED};
 use swarm_api::{CanaryConfig, CanaryState};
 
 use super::*;

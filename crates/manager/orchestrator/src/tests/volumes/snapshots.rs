@@ -2,7 +2,7 @@
 
 use swarm_api::SnapshotRef;
 use swarm_api::snapshot_ref::Cause;
-use swarm_api::snapshots::CAPTURE_TIMEOUT;
+use swarm_api::stack::snapshots::CAPTURE_TIMEOUT;
 use swarm_api::volume::RETENTION_PERIOD;
 
 use super::*;

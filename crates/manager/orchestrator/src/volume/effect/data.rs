@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::path::Path;
 
-use swarm_api::{Mount, Service, mount};
+use swarm_api::container::mount;
+use swarm_api::{Mount, Service};
 use swarm_raft_store::View;
 use swarm_spec::volume::claim;
 

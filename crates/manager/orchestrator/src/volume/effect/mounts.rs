@@ -6,8 +6,9 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use swarm_api::container::mount;
 use swarm_api::object::Stored;
-use swarm_api::{Mount, Service, UpdateState, Volume, mount};
+use swarm_api::{Mount, Service, UpdateState, Volume};
 use swarm_raft_store::View;
 use swarm_spec::volume::claim;
 use swarm_spec::volume::policy::{self, NodeLoss};

@@ -6,11 +6,12 @@
 
 use std::time::Duration;
 
-use swarm_api::mount::Sharing;
+use swarm_api::container::mount::Sharing;
 use swarm_api::object::Stored;
+use swarm_api::service::one_off;
 use swarm_api::stack::stack_of;
 use swarm_api::time::UnixTime;
-use swarm_api::{Node, ProgramIdentity, Service, Stack, TaskSpec, Volume, one_off};
+use swarm_api::{Node, ProgramIdentity, Service, Stack, TaskSpec, Volume};
 use swarm_scheduler::matches_placement;
 
 use super::data::written;

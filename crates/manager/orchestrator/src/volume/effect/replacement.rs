@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use swarm_api::{Service, Task, Volume, VolumeOperationKind, mount};
+use swarm_api::container::mount;
+use swarm_api::{Service, Task, Volume, VolumeOperationKind};
 use swarm_raft_store::View;
 use swarm_spec::volume::claim;
 

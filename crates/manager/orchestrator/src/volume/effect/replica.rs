@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use swarm_api::container::mount;
 use swarm_api::object::Stored;
-use swarm_api::{Mount, Node, NodeAvailability, Service, Task, TaskSpec, Volume, mount};
+use swarm_api::{Mount, Node, NodeAvailability, Service, Task, TaskSpec, Volume};
 use swarm_raft_store::View;
 use swarm_scheduler::matches_placement;
 

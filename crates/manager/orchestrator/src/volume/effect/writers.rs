@@ -6,10 +6,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use swarm_api::image_access::repository_of;
-use swarm_api::mount::Sharing;
+use swarm_api::container::mount::Sharing;
+use swarm_api::image::image_access::repository_of;
 use swarm_api::object::Stored;
-use swarm_api::{Mount, Node, Service, TaskSpec, Volume, one_off};
+use swarm_api::service::one_off;
+use swarm_api::{Mount, Node, Service, TaskSpec, Volume};
 use swarm_raft_store::View;
 use swarm_reference::ImageRef;
 use swarm_scheduler::matches_placement;
@@ -257,7 +258,7 @@ fn duplicates(view: &View, first: &Service, second: &Service, mount: &Mount, dat
 /// Returns whether tasks with the two specs can get the same files through `mount`.
 pub(super) fn may_meet(view: &View, spec: &TaskSpec, other: &TaskSpec, mount: &Mount) -> bool {
     let is_on_node = mount.volume_driver_opts.is_empty()
-        && swarm_api::mount::is_local_driver(&mount.volume_driver);
+        && swarm_api::container::mount::is_local_driver(&mount.volume_driver);
     !is_on_node
         || view.all::<Node>().any(|n| matches_placement(n, spec) && matches_placement(n, other))
 }
