@@ -27,6 +27,9 @@ pub const STEP_COMMENT_PREFIX: &str = "step ";
 const MAX_STEPS: usize = 2000;
 /// Number of steps that a full cache evicts at once, because that takes a pass over the store.
 const EVICTED_STEPS: usize = 200;
+/// Period in seconds in which only the first use of a step is written to disk. A write takes longer
+/// than the rest of a cached step, and only decides what is evicted first after a restart.
+const USAGE_RESOLUTION: u64 = 600;
 
 /// Cached result of a build step.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -165,9 +168,12 @@ impl ImageStore {
                 return Ok(None);
             }
 
+            let is_outdated = step.used_at / USAGE_RESOLUTION != now / USAGE_RESOLUTION;
             step.used_at = now;
             step.uses += 1;
-            inner.build_cache.save(step)?;
+            if is_outdated {
+                inner.build_cache.save(step)?;
+            }
             Ok(Some(step.clone()))
         })
         .await

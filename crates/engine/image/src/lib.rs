@@ -212,9 +212,16 @@ impl ImageStore {
             return self.with_inner(|inner| Ok(vec![inner.layers.empty_dir()?])).await;
         }
 
-        let unpack_jobs: Vec<_> =
-            layers.iter().rev().map(|layer| self.unpack_layer(layer, layers)).collect();
-        stream::iter(unpack_jobs).buffered(MAX_CONCURRENT_LAYERS).try_collect().await
+        // A build asks at every step, so all layers are checked in one blocking call.
+        let dirs = layers.iter().rev().map(|layer| self.inner.layers.path(&layer.chain_id));
+        let dirs: Vec<PathBuf> = dirs.collect::<Result<_>>()?;
+        let check = move |_: &Inner| Ok((dirs.iter().map(|dir| dir.exists()).collect(), dirs));
+        let (exists, dirs): (Vec<bool>, _) = self.with_inner(check).await?;
+
+        let missing = layers.iter().rev().zip(exists).filter(|(_, exists)| !exists);
+        let jobs: Vec<_> = missing.map(|(layer, _)| self.unpack_layer(layer, layers)).collect();
+        stream::iter(jobs).buffered(MAX_CONCURRENT_LAYERS).try_collect::<Vec<_>>().await?;
+        Ok(dirs)
     }
 
     /// Returns the directory of `layer`, unpacking it if necessary.
