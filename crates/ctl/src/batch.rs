@@ -4,9 +4,13 @@
 use std::fmt::Display;
 
 use anyhow::{Error, Result};
+use futures::future::join_all;
 
 use crate::error::join_errors;
 use crate::output;
+
+/// Number of lookups that run at the same time, which is within the budget of every role.
+const CONCURRENT_LOOKUPS: usize = 8;
 
 /// Runs `action` for each name and prints the names for which it succeeded.
 pub async fn apply<T>(names: &[String], action: impl AsyncFn(&str) -> Result<T>) -> Result<()> {
@@ -35,10 +39,12 @@ pub async fn find_all<T>(
 ) -> (Vec<T>, Vec<Error>) {
     let mut objects = Vec::new();
     let mut errors = Vec::new();
-    for name in names {
-        match find(name).await {
-            Ok(object) => objects.push(object),
-            Err(error) => errors.push(error),
+    for names in names.chunks(CONCURRENT_LOOKUPS) {
+        for result in join_all(names.iter().map(|name| find(name))).await {
+            match result {
+                Ok(object) => objects.push(object),
+                Err(error) => errors.push(error),
+            }
         }
     }
     (objects, errors)
