@@ -16,7 +16,7 @@ use futures::{Stream, StreamExt, stream};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use swarm_api::time::{from_nanos, to_nanos, unix_nanos};
 use swarm_docker_types::time::rfc3339;
-use swarm_rpc::{LogMessage, LogOptions, LogSelector, LogStream, SubscribeLogsRequest};
+use swarm_rpc::{LogContext, LogMessage, LogOptions, LogSelector, LogStream, SubscribeLogsRequest};
 use tokio::time::sleep;
 use tonic::Streaming;
 
@@ -164,7 +164,7 @@ impl LogFormat {
         }
 
         for part in parts {
-            out.extend(*part);
+            out.extend_from_slice(part);
         }
     }
 
@@ -251,6 +251,30 @@ struct LineAssembler {
     pending_bytes: usize,
     /// Log read errors. Sent last, because clients stop reading after an error.
     read_errors: Vec<String>,
+    /// The previous line's details, which the next line usually shares.
+    details: Option<Details>,
+}
+
+/// The origin and attributes of a line, and their text.
+#[derive(Debug)]
+struct Details {
+    context: Option<LogContext>,
+    attributes: BTreeMap<String, String>,
+    prefix: String,
+}
+
+impl Details {
+    fn of(line: &LogMessage) -> Self {
+        let context = line.context.clone().unwrap_or_default();
+        let mut all = line.attributes.clone();
+        all.extend([
+            ("com.docker.swarm.node.id".to_owned(), context.node_id),
+            ("com.docker.swarm.service.id".to_owned(), context.service_id),
+            ("com.docker.swarm.task.id".to_owned(), context.task_id),
+        ]);
+        let prefix = details_prefix(&all);
+        Self { context: line.context.clone(), attributes: line.attributes.clone(), prefix }
+    }
 }
 
 impl LineAssembler {
@@ -261,6 +285,7 @@ impl LineAssembler {
             partial_lines: HashMap::new(),
             pending_bytes: 0,
             read_errors: Vec::new(),
+            details: None,
         }
     }
 
@@ -274,6 +299,10 @@ impl LineAssembler {
 
     /// Appends `part` to its task's current line, and writes the line to `out` once it is complete.
     fn push(&mut self, part: LogMessage, out: &mut Vec<u8>) {
+        if !part.partial && self.partial_lines.is_empty() {
+            return self.write_line(&part, out);
+        }
+
         let task = part.context.as_ref().map_or("", |context| &context.task_id);
         let key = (task.to_owned(), part.stream);
         let is_partial = part.partial;
@@ -306,7 +335,7 @@ impl LineAssembler {
         }
     }
 
-    fn write_line(&self, line: &LogMessage, out: &mut Vec<u8>) {
+    fn write_line(&mut self, line: &LogMessage, out: &mut Vec<u8>) {
         let time = line.timestamp.as_ref().map_or(0, to_nanos);
         if self.params.until.is_some_and(|until| time > until) {
             return;
@@ -317,19 +346,19 @@ impl LineAssembler {
             prefix.push_str(&rfc3339(line.timestamp.as_ref()));
             prefix.push(' ');
         }
+        let mut details = "";
         if self.params.details {
-            let context = line.context.clone().unwrap_or_default();
-            let mut attributes = line.attributes.clone();
-            attributes.extend([
-                ("com.docker.swarm.node.id".to_owned(), context.node_id),
-                ("com.docker.swarm.service.id".to_owned(), context.service_id),
-                ("com.docker.swarm.task.id".to_owned(), context.task_id),
-            ]);
-            prefix.push_str(&details_prefix(&attributes));
+            self.details
+                .take_if(|last| last.context != line.context || last.attributes != line.attributes);
+            details = &self.details.get_or_insert_with(|| Details::of(line)).prefix;
         }
 
         let stream = if line.stream() == LogStream::Stderr { 2 } else { 1 };
-        self.format.write_frame(out, stream, &[prefix.as_bytes(), &line.data, b"\n"]);
+        self.format.write_frame(
+            out,
+            stream,
+            &[prefix.as_bytes(), details.as_bytes(), &line.data, b"\n"],
+        );
     }
 }
 

@@ -23,9 +23,11 @@ use tokio::time::{sleep, timeout};
 
 use super::NodeLogs;
 
-/// Maximum number of lines per message. A line or partial line has at most 16 KiB of data and 32
-/// KiB of attributes, so a message is within the 4 MiB gRPC limit.
-const MAX_BATCH_LINES: usize = 60;
+/// Maximum number of lines per message.
+const MAX_BATCH_LINES: usize = 256;
+/// Size in bytes at which a message is complete. A line or partial line adds at most 16 KiB of data
+/// and 32 KiB of attributes.
+const MAX_BATCH_SIZE: usize = 512 << 10;
 /// Number of deleted tasks whose logs are searched at the same time.
 const CONCURRENT_LOGS: usize = 4;
 /// Time by which the modification time of a file can precede its last line.
@@ -196,20 +198,27 @@ impl Publisher<'_> {
         let mut batches = pin!(lines.ready_chunks(MAX_BATCH_LINES));
         while let Some(batch) = batches.next().await {
             let mut message = PublishLogsMessage::default();
-            for line in batch {
+            let mut size = 0;
+            let mut batch = batch.into_iter();
+            while let Some(line) = batch.next() {
                 match line {
                     Ok(line) => {
                         count += u64::from(!line.is_fragment());
-                        message.messages.push(to_message(&line, &context, &attributes));
+                        let line = to_message(&line, &context, &attributes);
+                        size += line.payload_size();
+                        message.messages.push(line);
                     }
                     Err(error) => {
                         message.read_errors.push(format!("task {}: {error}", log.task_id))
                     }
                 }
-            }
 
-            if !self.send(message).await {
-                return Err(io::ErrorKind::BrokenPipe.into());
+                if size >= MAX_BATCH_SIZE || batch.as_slice().is_empty() {
+                    size = 0;
+                    if !self.send(std::mem::take(&mut message)).await {
+                        return Err(io::ErrorKind::BrokenPipe.into());
+                    }
+                }
             }
         }
         Ok(count)

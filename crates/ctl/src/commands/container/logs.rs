@@ -36,7 +36,11 @@ impl ContainerLogsFlags {
             Ok(container) if self.uses_engine(client, &container).await? => {
                 return self.print_from_engine(&container).await;
             }
-            Ok(container) => container.task_id(&self.common.reference),
+            Ok(container) => {
+                // Like `docker logs`, show the output of a TTY, which cannot have prefixes.
+                self.common.read.raw |= container.has_tty();
+                container.task_id(&self.common.reference)
+            }
             Err(error) if has_status(&error, StatusCode::NOT_FOUND) => return Err(error),
             // The reference may still name a service, such as one with several tasks.
             Err(_) => None,

@@ -1,5 +1,7 @@
 //! Client side of attach and exec streams: forwards stdin to the container and prints its output.
 
+mod frames;
+
 use std::io::IsTerminal;
 
 use anyhow::{Context, Result, bail};
@@ -15,14 +17,11 @@ use tokio::io::{
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
+use self::frames::{Frames, Run};
 use crate::error::terminated as terminated_by_signal;
 
 /// Size of the copy buffer in bytes.
 const BUFFER_SIZE: usize = 64 << 10;
-/// Length of a multiplexed frame header. The first byte is the stream ID, and the last four bytes
-/// are the payload length. See the Docker API documentation for `/containers/{id}/attach`.
-const HEADER_LEN: usize = 8;
-const STDERR_STREAM_ID: u8 = 2;
 
 /// Options for attaching to the streams of a container or exec instance.
 #[derive(Debug, Clone)]
@@ -93,57 +92,38 @@ impl StreamOptions {
     }
 }
 
-/// Copies up to `count` bytes, stopping at EOF. Returns the number of bytes copied.
-async fn copy_up_to(
-    reader: &mut (impl AsyncRead + Unpin),
-    writer: &mut (impl AsyncWrite + Unpin),
-    count: u64,
-) -> std::io::Result<u64> {
-    let mut buffer = vec![0; BUFFER_SIZE];
-    let mut remaining = count;
-
-    while remaining > 0 {
-        let limit = usize::try_from(remaining).unwrap_or(BUFFER_SIZE).min(BUFFER_SIZE);
-        let bytes_read = reader.read(&mut buffer[..limit]).await?;
-        if bytes_read == 0 {
-            break;
-        }
-
-        writer.write_all(&buffer[..bytes_read]).await?;
-        writer.flush().await?;
-        remaining -= bytes_read as u64;
-    }
-
-    Ok(count - remaining)
+async fn print(writer: &mut (impl AsyncWrite + Unpin), data: &[u8]) -> std::io::Result<()> {
+    writer.write_all(data).await?;
+    writer.flush().await
 }
 
 /// Copies raw TTY output to stdout until EOF.
 pub async fn copy_raw(reader: &mut (impl AsyncRead + Unpin)) -> std::io::Result<()> {
-    copy_up_to(reader, &mut stdout(), u64::MAX).await.map(drop)
+    let mut out = stdout();
+    let mut buffer = vec![0; BUFFER_SIZE];
+    while let len @ 1.. = reader.read(&mut buffer).await? {
+        print(&mut out, &buffer[..len]).await?;
+    }
+    Ok(())
 }
 
 /// Demultiplexes frames to stdout and stderr until EOF.
 pub async fn copy_multiplexed(reader: &mut (impl AsyncRead + Unpin)) -> std::io::Result<()> {
-    let mut out = stdout();
-    let mut err = stderr();
-    let mut header = [0; HEADER_LEN];
+    let (mut out, mut err) = (stdout(), stderr());
+    let mut frames = Frames::default();
+    let mut buffer = vec![0; BUFFER_SIZE];
 
-    // The first byte is read separately, because EOF is only valid between frames.
-    while reader.read(&mut header[..1]).await? > 0 {
-        reader.read_exact(&mut header[1..]).await?;
-        let [stream_id, _, _, _, length @ ..] = header;
-        let length = u32::from_be_bytes(length).into();
-
-        let copied = if stream_id == STDERR_STREAM_ID {
-            copy_up_to(reader, &mut err, length).await?
-        } else {
-            copy_up_to(reader, &mut out, length).await?
-        };
-        if copied < length {
-            return Err(std::io::ErrorKind::UnexpectedEof.into());
+    while let len @ 1.. = reader.read(&mut buffer).await? {
+        for Run { is_stderr, data } in frames.split(&buffer[..len]) {
+            if is_stderr {
+                print(&mut err, &data).await?;
+            } else {
+                print(&mut out, &data).await?;
+            }
         }
     }
-    Ok(())
+
+    if frames.is_between_frames() { Ok(()) } else { Err(std::io::ErrorKind::UnexpectedEof.into()) }
 }
 
 /// Forwards stdin until EOF, and cancels `detached` when the user enters the detach keys. The keys

@@ -2,11 +2,12 @@
 //! in timestamp order.
 //!
 //! `reader` streams and prints the logs (also for `stack logs`), `prefix` formats the task and node
-//! names, and `buffer` reorders the lines.
+//! names, `buffer` reorders the lines, and `writer` writes them in batches.
 
 mod buffer;
 mod prefix;
 mod reader;
+mod writer;
 
 use std::time::SystemTime;
 
@@ -40,7 +41,7 @@ pub struct ReadFlags {
     /// Show logs since a timestamp (e.g., 2026-01-02T15:04:05Z) or relative time (e.g., 10m)
     #[arg(long, value_name = "TIME")]
     pub since: Option<String>,
-    /// Show logs before a timestamp or relative time
+    /// Show logs up to a timestamp or relative time
     #[arg(long, value_name = "TIME")]
     pub until: Option<String>,
     /// Only show lines that contain this text, in any case

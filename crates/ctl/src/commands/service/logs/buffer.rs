@@ -46,8 +46,12 @@ pub struct LineBuffer {
 impl LineBuffer {
     /// Adds a complete or partial line.
     pub fn push(&mut self, part: LogMessage, now: Instant) {
-        let key = (part.context.clone().unwrap_or_default().task_id, part.stream);
         let is_partial = part.partial;
+        if !is_partial && self.incomplete.is_empty() {
+            return self.add_complete_line(part, now);
+        }
+
+        let key = (task_id(&part).to_owned(), part.stream);
         let line = match self.incomplete.remove(&key) {
             Some(mut line) => {
                 self.incomplete_bytes -= line.payload_size();
@@ -62,8 +66,7 @@ impl LineBuffer {
             self.incomplete_bytes += line.payload_size();
             self.incomplete.insert(key, line);
         } else {
-            let (task_id, _) = key;
-            self.add_complete_line(task_id, line, now);
+            self.add_complete_line(line, now);
         }
     }
 
@@ -78,14 +81,20 @@ impl LineBuffer {
         Some(newest.saturating_sub(i64::try_from(MAX_ARRIVAL_SKEW.as_nanos()).unwrap_or(i64::MAX)))
     }
 
-    fn add_complete_line(&mut self, task: String, line: LogMessage, now: Instant) {
+    fn add_complete_line(&mut self, line: LogMessage, now: Instant) {
+        let task = task_id(&line);
         let timestamp = line.timestamp.as_ref().map_or(0, to_nanos);
-        if self.resume_after.get(&task).is_some_and(|last| timestamp <= *last) {
-            return;
+        if !self.resume_after.is_empty() {
+            if self.resume_after.get(task).is_some_and(|last| timestamp <= *last) {
+                return;
+            }
+            self.resume_after.remove(task);
         }
 
-        self.resume_after.remove(&task);
-        let latest = self.latest_timestamps.entry(task).or_insert(i64::MIN);
+        let latest = match self.latest_timestamps.get_mut(task) {
+            Some(latest) => latest,
+            None => self.latest_timestamps.entry(task.to_owned()).or_insert(timestamp),
+        };
         *latest = timestamp.max(*latest);
 
         self.buffered_bytes += line.payload_size() + LINE_OVERHEAD;
@@ -112,8 +121,8 @@ impl LineBuffer {
     /// Marks the end of the input, treating incomplete lines as complete.
     pub fn flush(&mut self, now: Instant) {
         self.incomplete_bytes = 0;
-        for ((task, _), line) in std::mem::take(&mut self.incomplete) {
-            self.add_complete_line(task, line, now);
+        for line in std::mem::take(&mut self.incomplete).into_values() {
+            self.add_complete_line(line, now);
         }
     }
 
@@ -123,6 +132,10 @@ impl LineBuffer {
         self.buffered_bytes -= line.payload_size() + LINE_OVERHEAD;
         Some(line)
     }
+}
+
+fn task_id(line: &LogMessage) -> &str {
+    line.context.as_ref().map_or("", |context| &context.task_id)
 }
 
 #[cfg(test)]

@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 
 use anyhow::Result;
+use swarm_api::text::sanitize::escape_single_line;
 use swarm_api::{Annotations, Task};
-use swarm_rpc::{
-    GetTaskRequest, ListNodesRequest, ListTasksRequest, LogContext, LogMessage, LogSelector,
-};
+use swarm_rpc::{GetTaskRequest, ListNodesRequest, ListTasksRequest, LogContext, LogSelector};
 
 use super::ReadFlags;
 use crate::client::{Client, call};
@@ -20,6 +19,8 @@ pub struct NameCache {
     node_hostnames: BTreeMap<String, String>,
     /// Width of the longest service name and slot, used to align prefixes.
     max_name_width: usize,
+    /// The results of [`Self::escaped_prefix`] for the current width, by task ID.
+    prefixes: BTreeMap<String, String>,
 }
 
 impl NameCache {
@@ -44,14 +45,15 @@ impl NameCache {
     fn insert(&mut self, task: Task) {
         self.max_name_width = self.max_name_width.max(name_width(&task));
         self.tasks_by_id.insert(task.id.clone(), task);
+        self.prefixes.clear();
     }
 
     /// Fetches the task of a log line unless it is already cached.
     pub async fn ensure_task(&mut self, client: &Client, context: &LogContext) -> Result<()> {
-        let task = context.task_id.clone();
-        if self.tasks_by_id.contains_key(&task) || is_access_log(context) {
+        if self.tasks_by_id.contains_key(&context.task_id) || is_access_log(context) {
             return Ok(());
         }
+        let task = context.task_id.clone();
 
         // The cluster has deleted the task, so its lines carry its name.
         if !context.service_name.is_empty() {
@@ -77,14 +79,22 @@ impl NameCache {
         Ok(())
     }
 
-    /// Returns the prefix for `message`, e.g. `web.1.<id>@node    | `.
-    pub fn prefix(&self, message: &LogMessage, flags: &ReadFlags) -> String {
-        let context = message.context.clone().unwrap_or_default();
+    /// Returns the prefix of a task's lines, without control characters.
+    pub fn escaped_prefix(&mut self, context: &LogContext, flags: &ReadFlags) -> &str {
+        if !self.prefixes.contains_key(&context.task_id) {
+            let prefix = escape_single_line(&self.prefix(context, flags)).into_owned();
+            self.prefixes.insert(context.task_id.clone(), prefix);
+        }
+        &self.prefixes[&context.task_id]
+    }
+
+    /// Returns the prefix of a task's lines, e.g. `web.1.<id>@node    | `.
+    fn prefix(&self, context: &LogContext, flags: &ReadFlags) -> String {
         let node = match self.node_hostnames.get(&context.node_id) {
             Some(host) if !flags.no_resolve => host.as_str(),
             _ => swarm_api::id::short(&context.node_id),
         };
-        if is_access_log(&context) {
+        if is_access_log(context) {
             return format!("{node}    | ");
         }
 
@@ -136,16 +146,14 @@ mod tests {
         names
     }
 
-    fn message(task: &str) -> LogMessage {
-        let context =
-            LogContext { task_id: task.into(), node_id: "n1".into(), ..LogContext::default() };
-        LogMessage { context: Some(context), ..LogMessage::default() }
+    fn context(task: &str) -> LogContext {
+        LogContext { task_id: task.into(), node_id: "n1".into(), ..LogContext::default() }
     }
 
     #[test]
     fn prefixes_show_task_and_node_aligned() {
         let flags = ReadFlags::default();
-        let line = |names: &NameCache, task: &str| names.prefix(&message(task), &flags);
+        let line = |names: &NameCache, task: &str| names.prefix(&context(task), &flags);
         let web = names(&[("web", 1), ("web", 10)]);
         assert_eq!(line(&web, "task1xxxxxxxxxxxxxxxx"), "web.1.task1xxxxxxx@m1     | ");
         assert_eq!(line(&web, "task10xxxxxxxxxxxxxxxx"), "web.10.task10xxxxxx@m1    | ");
@@ -159,8 +167,8 @@ mod tests {
         let names = names(&[("web", 1), ("web", 10)]);
         let short = ReadFlags { no_task_ids: true, ..ReadFlags::default() };
         let task = "task10xxxxxxxxxxxxxxxx";
-        assert_eq!(names.prefix(&message(task), &short), "web.10@m1    | ");
+        assert_eq!(names.prefix(&context(task), &short), "web.10@m1    | ");
         let raw = ReadFlags { no_resolve: true, ..ReadFlags::default() };
-        assert_eq!(names.prefix(&message(task), &raw), "task10xxxxxx@n1    | ");
+        assert_eq!(names.prefix(&context(task), &raw), "task10xxxxxx@n1    | ");
     }
 }

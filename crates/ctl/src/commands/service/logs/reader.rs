@@ -2,7 +2,7 @@
 //! leader change.
 
 use std::future::pending;
-use std::io::{Write, stderr, stdout};
+use std::io::{stderr, stdout};
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
@@ -10,7 +10,8 @@ use swarm_api::text::sanitize::escape_single_line;
 use swarm_api::time::{from_nanos, to_nanos};
 use swarm_client::is_transient;
 use swarm_rpc::{
-    LogMessage, LogOptions, LogSelector, LogStream, SubscribeLogsMessage, SubscribeLogsRequest,
+    LogContext, LogMessage, LogOptions, LogSelector, LogStream, SubscribeLogsMessage,
+    SubscribeLogsRequest,
 };
 use swarm_text::search::Search;
 use tokio::sync::mpsc;
@@ -20,6 +21,7 @@ use tonic::{Status, Streaming};
 use super::ReadFlags;
 use super::buffer::LineBuffer;
 use super::prefix::NameCache;
+use super::writer::LineWriter;
 use crate::client::Client;
 use crate::output;
 use swarm_docker_types::time::rfc3339;
@@ -73,6 +75,7 @@ pub async fn print_logs(
         new_services: source.new_services,
         lines: LineBuffer::default(),
         names,
+        writer: LineWriter::default(),
         color_stdout: source.colorize && output::supports_color(&stdout()),
         color_stderr: source.colorize && output::supports_color(&stderr()),
     };
@@ -91,6 +94,7 @@ struct LogReader<'a> {
     new_services: Option<mpsc::Receiver<String>>,
     lines: LineBuffer,
     names: NameCache,
+    writer: LineWriter,
     color_stdout: bool,
     color_stderr: bool,
 }
@@ -132,6 +136,7 @@ impl LogReader<'_> {
         while let Some(line) = self.lines.pop() {
             self.print_line(&line).await?;
         }
+        self.writer.flush()?;
         if !self.flags.follow {
             self.report_expiry();
         }
@@ -166,8 +171,9 @@ impl LogReader<'_> {
                 }
             };
 
+            let now = Instant::now();
             for part in message.messages {
-                self.lines.push(part, Instant::now());
+                self.lines.push(part, now);
             }
             for read_error in message.read_errors {
                 output::warning(format_args!("incomplete log: {read_error}"));
@@ -187,6 +193,7 @@ impl LogReader<'_> {
             while let Some(line) = self.next_printable_line() {
                 self.print_line(&line).await?;
             }
+            self.writer.flush()?;
         }
     }
 
@@ -206,26 +213,26 @@ impl LogReader<'_> {
             return Ok(());
         }
 
-        let context = message.context.clone().unwrap_or_default();
-        self.names.ensure_task(&self.client, &context).await?;
+        let no_context = LogContext::default();
+        let context = message.context.as_ref().unwrap_or(&no_context);
+        self.names.ensure_task(&self.client, context).await?;
 
         let is_stderr = message.stream() == LogStream::Stderr;
         let use_color = if is_stderr { self.color_stderr } else { self.color_stdout };
+        let color = use_color.then(|| self.service_color(&context.service_id));
 
-        let mut line = Vec::new();
+        let line = self.writer.start_line(is_stderr)?;
         if self.flags.timestamps {
-            line.extend(format!("{} ", rfc3339(message.timestamp.as_ref())).bytes());
+            line.extend(rfc3339(message.timestamp.as_ref()).bytes());
+            line.push(b' ');
         }
 
         if !self.flags.raw {
             // Only the prefix is escaped; task output is written verbatim.
-            let prefix = self.names.prefix(message, self.flags);
-            let prefix = escape_single_line(&prefix);
-            if use_color {
-                let color = self.service_color(&context.service_id);
-                line.extend(format!("\x1b[{color}m{prefix}\x1b[0m").bytes());
-            } else {
-                line.extend(prefix.bytes());
+            let prefix = self.names.escaped_prefix(context, self.flags);
+            match color {
+                Some(color) => line.extend(format!("\x1b[{color}m{prefix}\x1b[0m").bytes()),
+                None => line.extend_from_slice(prefix.as_bytes()),
             }
         }
 
@@ -237,11 +244,6 @@ impl LogReader<'_> {
 
         line.extend(&message.data);
         line.push(b'\n');
-        if is_stderr {
-            stderr().lock().write_all(&line)?
-        } else {
-            output::write_bytes(&line)?
-        }
         Ok(())
     }
 
