@@ -46,14 +46,19 @@ const ROWS: &[Row] = &[
     ),
     charted("build without cache", "Build an image without the cache"),
     charted("rebuild after changing one file", "Build it again after changing one file"),
+    listed(
+        "rebuild after changing one file, with the own client",
+        "The same with `swarmctl build`",
+    ),
     listed("memory of the daemon with 0 tasks", "Memory of the idle daemon"),
     listed("memory of all processes with 100 tasks", "Memory of all processes with 100 tasks"),
     listed("idle CPU, 100 stacks", "Idle CPU usage with 100 stacks"),
     charted("Redis, 1 client, default network, task address", "Redis, 1 client"),
-    listed("Redis, 1 client, plain network, task address", "Redis, 1 client, unencrypted"),
     listed("Redis, 50 clients, default network, task address", "Redis, 50 clients"),
+    listed("Redis, 1.3 kB values, default network, task address", "Redis, 1.3 kB values"),
     charted("Redis, 8 kB values, default network, task address", "Redis, 8 kB values"),
     listed("PostgreSQL, 1 client, default network, task address", "PostgreSQL, 1 client"),
+    listed("PostgreSQL, 16 clients, default network, task address", "PostgreSQL, 16 clients"),
 ];
 
 /// Writes the page, its chart and the results beneath the repository root.
