@@ -1,4 +1,4 @@
-//! How a stored service changes when it gets a new spec.
+//! The change of a stored service that gets a new spec.
 
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
