@@ -29,12 +29,11 @@ pub fn parse(view: &View<'_>) -> Result<u32, Diagnostic> {
 }
 
 /// Reports values such as `mode: 440`, which is decimal (octal 0670) and usually unintended. Programs
-/// write decimal modes too, such as 256 for 0400, so one that is sensible only gets a warning.
+/// write decimal modes too, such as 320 for 0500, so one that is sensible only gets a warning.
 pub fn report_if_decimal(item: &View<'_>, report: &mut Report) {
     let Some(view) = item.get("mode") else { return };
     let Some(text) = view.node.scalar() else { return };
-    let looks_octal = text.len() >= 3 && text.bytes().all(|b| (b'0'..=b'7').contains(&b));
-    if looks_octal && !text.starts_with('0') && !is_quoted(&view) {
+    if looks_octal(text) && !text.starts_with('0') && !is_quoted(&view) {
         let bits = parse(&view).unwrap_or_default();
         let message =
             format!("{text} is parsed as decimal (octal 0{bits:o}): use 0{text} for octal");
@@ -45,6 +44,14 @@ pub fn report_if_decimal(item: &View<'_>, report: &mut Report) {
             report.add_ambiguity(view.error(message));
         }
     }
+}
+
+/// Returns whether someone could mean `text` as an octal mode. Nobody gives the owner fewer rights
+/// than the rest, so 1023 is 01777 in decimal, as `docker compose config` writes it.
+fn looks_octal(text: &str) -> bool {
+    let Ok(mode) = u32::from_str_radix(text, 8) else { return false };
+    let [owner, group, others] = [6, 3, 0].map(|shift| (mode >> shift) & 0o7);
+    text.len() >= 3 && (group | others) & !owner == 0
 }
 
 fn is_quoted(view: &View<'_>) -> bool {

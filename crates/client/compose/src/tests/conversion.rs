@@ -171,8 +171,24 @@ fn converts_reference_names_targets_and_modes() {
         "<stdin>:4:35: services.web.secrets.mode: 440 is parsed as decimal (octal 0670): \
          use 0440 for octal"
     );
-    let stack = load_text(&compose_file_with("secrets: [{source: key, mode: 256}]")).unwrap();
-    assert!(stack.warnings[0].contains("(octal 0400)"), "{:?}", stack.warnings);
+    let stack = load_text(&compose_file_with("secrets: [{source: key, mode: 320}]")).unwrap();
+    assert!(stack.warnings[0].contains("(octal 0500)"), "{:?}", stack.warnings);
+}
+
+#[test]
+fn decimal_mode_that_cannot_be_meant_as_octal_is_accepted() {
+    let tmpfs = |mode| {
+        let lines = format!("volumes: [{{type: tmpfs, target: /t, tmpfs: {{mode: {mode}}}}}]");
+        load_text(&compose_file_with(&lines))
+    };
+
+    // In octal, these are 01777, 01770, 0660 and 0400.
+    for mode in [1023, 1016, 432, 256] {
+        assert!(tmpfs(mode).unwrap().warnings.is_empty(), "{mode}");
+    }
+    for mode in [1777, 777, 755, 604, 400] {
+        assert!(tmpfs(mode).unwrap_err().to_string().contains("parsed as decimal"), "{mode}");
+    }
 }
 
 #[test]

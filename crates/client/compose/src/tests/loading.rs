@@ -125,7 +125,7 @@ fn bounds_the_expansion_of_references() {
 #[test]
 fn warning_that_has_only_moved_has_the_same_cause() {
     let load = |start: &str, service: &str| {
-        let definition = "{image: app, secrets: [{source: key, mode: 416}]}";
+        let definition = "{image: app, secrets: [{source: key, mode: 320}]}";
         let secrets = "secrets: {key: {external: true}}";
         load_text(&format!("{start}services:\n  {service}: {definition}\n{secrets}\n")).unwrap()
     };
