@@ -67,6 +67,12 @@ pub fn for_task(view: &View, service: &Service, task: &Task) -> String {
 
 /// Returns the remedy for a task that its node could not prepare.
 fn for_rejection(view: &View, task: &Task) -> String {
+    if task.status.as_ref().is_some_and(|status| status.image_unavailable) {
+        return "check the image's name, and that the nodes can reach its registry; if the image is \
+                private, run 'swarmctl login' and deploy with --with-registry-auth"
+            .to_owned();
+    }
+
     let remedy = "check the service's image, command and mounts";
     match view.node_of(task) {
         Some(node) if view.count::<Node>() > 1 => format!(

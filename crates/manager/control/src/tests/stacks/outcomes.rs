@@ -632,6 +632,8 @@ fn closed_port_is_a_fault_only_if_the_service_stays_unreachable() {
     });
 }
 
+const PULL_ERROR: &str = "failed to pull app:1: not found";
+
 /// Returns the report of a service whose tasks have ended three times in a row in `state`.
 async fn report_after_exits(state: TaskState, error: &str, seen: TaskObservations) -> String {
     let mut shop = Shop::new();
@@ -643,6 +645,7 @@ async fn report_after_exits(state: TaskState, error: &str, seen: TaskObservation
         shop.world.edit::<Task>(&id, |task| {
             let status = task.status.as_mut().unwrap();
             status.err = error.into();
+            status.image_unavailable = error == PULL_ERROR;
             status.observations = Some(seen.clone());
         });
         shop.advance(7).await;
@@ -662,7 +665,8 @@ fn messages_of_common_failures_are_up_to_date() {
             (TaskState::Failed, "task: non-zero exit (1)", nothing()),
             (TaskState::Failed, "task: non-zero exit (1)", unknown_host),
             (TaskState::Failed, "task: non-zero exit (137): out of memory", out_of_memory),
-            (TaskState::Rejected, "failed to pull app:1: not found", nothing()),
+            (TaskState::Rejected, PULL_ERROR, nothing()),
+            (TaskState::Rejected, "/srv does not exist", nothing()),
             (TaskState::Complete, "", nothing()),
         ] {
             report += &report_after_exits(state, error, seen).await;
@@ -690,6 +694,8 @@ fn messages_of_common_failures_are_up_to_date() {
             service shop_web: shop_web.1 has failed 3 times in a row: task: non-zero exit (137): out of memory
               the node has run out of memory: set memory limits and reservations
             service shop_web: shop_web.1 has failed 3 times in a row: failed to pull app:1: not found
+              check the image's name, and that the nodes can reach its registry; if the image is private, run 'swarmctl login' and deploy with --with-registry-auth
+            service shop_web: shop_web.1 has failed 3 times in a row: /srv does not exist
               check the service's image, command and mounts
             service shop_web: shop_web.1 has exited at once with code 0, 3 times in a row
               keep the process in the foreground; if it is meant to exit, set the restart condition to on-failure or run it as a job
