@@ -137,7 +137,8 @@ impl Context {
             let mut locks = self.repositories.lock();
             // Keep only the locks that are in use.
             locks.retain(|_, lock| Arc::strong_count(lock) > 1);
-            let url = swarm_spec::backup::repository_url(&repository.url, &repository.path);
+            let url =
+                swarm_spec::backup_location::repository_url(&repository.url, &repository.path);
             locks.entry(url).or_default().clone()
         };
 

@@ -1,7 +1,7 @@
 //! Conversions between the backup types of the API and those of `swarmd-volume`.
 
 use swarm_api::{Backup, BackupConsistency, BackupRepository, BackupRetention, KnownBackups, time};
-use swarm_spec::backup::{self, InvalidUrl, Location};
+use swarm_spec::backup_location::{self, InvalidUrl, Location};
 use swarm_volume::job::{Bucket, Expected, Repository, Retention, Snapshot, Storage};
 
 /// Converts a repository for use in a job.
@@ -15,7 +15,7 @@ pub fn to_job_repository(repository: &BackupRepository) -> Result<Repository, In
     let BackupRepository { url, path, region, ca_pem, credentials, is_local, owner, .. } =
         repository.clone();
     let credentials = credentials.unwrap_or_default();
-    let storage = match Location::parse(&backup::repository_url(&url, &path))? {
+    let storage = match Location::parse(&backup_location::repository_url(&url, &path))? {
         Location::Directory(_) => Storage::Directory { target: url.into(), path: path.into() },
         Location::S3 { scheme, host, bucket, prefix } => Storage::S3(Bucket {
             endpoint: format!("{scheme}://{host}"),

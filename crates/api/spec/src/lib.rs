@@ -5,7 +5,7 @@
 //! that module, so a file needs only one of the two.
 #![forbid(unsafe_code)]
 
-pub mod backup;
+pub mod backup_location;
 pub mod canary;
 pub mod data_path;
 pub mod detach_keys;

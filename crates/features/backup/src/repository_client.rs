@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use futures::future::BoxFuture;
 use swarm_agent::volumes::repository::{to_backup, to_job_repository};
 use swarm_api::{Backup, BackupConsistency, BackupRepository};
-use swarm_spec::backup::InvalidUrl;
+use swarm_spec::backup_location::InvalidUrl;
 use swarm_volume::job::{Job, JobError, Protected, Repository, Retention, Rounds, Snapshot};
 use swarm_volume::worker::Worker;
 

@@ -20,7 +20,7 @@ use swarm_identity::backup_target;
 use swarm_manager::snapshot::schedule;
 use swarm_raft_store::{Change, Replica, View};
 use swarm_rpc::SnapshotFile;
-use swarm_spec::backup::CLUSTER_REPOSITORY;
+use swarm_spec::backup_location::CLUSTER_REPOSITORY;
 use swarm_volume::job::ErrorKind;
 use tokio::sync::Mutex;
 

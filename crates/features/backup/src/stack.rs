@@ -18,7 +18,7 @@ use swarm_control::volume::reported::sanitize_error;
 use swarm_identity::backup_target;
 use swarm_raft_store::View;
 use swarm_rpc::prelude::*;
-use swarm_spec::backup::stack_repository;
+use swarm_spec::backup_location::stack_repository;
 
 use self::archives::Archives;
 use crate::AccessError;

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use swarm_api::BackupRepository;
-use swarm_spec::backup::Location;
+use swarm_spec::backup_location::Location;
 use swarm_volume::share;
 
 use crate::{AccessError, s3};

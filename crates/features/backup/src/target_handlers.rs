@@ -1,5 +1,5 @@
 //! Backup target handlers. The credentials are stored with the cluster keys, which responses never
-//! include. [`swarm_spec::backup`] defines the kinds of targets, and parses their locations.
+//! include. [`swarm_spec::backup_location`] defines the kinds of targets, and parses their locations.
 
 mod contents;
 mod safety;
@@ -15,7 +15,7 @@ use swarm_control::write::WriteCheck;
 use swarm_identity::backup_target::{find, repository, repository_in, stored_credentials};
 use swarm_raft_store::{Transaction, View};
 use swarm_rpc::prelude::*;
-use swarm_spec::backup;
+use swarm_spec::backup_location;
 use swarm_spec::volume::{claim, policy};
 
 use self::contents::ReadError;
@@ -52,7 +52,8 @@ pub(crate) async fn set(
         validate::new_password(&view, &target, &credentials.password)?;
     }
     if is_checked && changes_storage(&view, &target) {
-        let repository = repository_in(&view, &target, &credentials, backup::CLUSTER_REPOSITORY)?;
+        let repository =
+            repository_in(&view, &target, &credentials, backup_location::CLUSTER_REPOSITORY)?;
         safety::check(&**client, &target, &repository, request.allow_unversioned).await?;
     }
 
@@ -258,7 +259,7 @@ pub(crate) async fn get_repository(
     request: GetBackupRepositoryRequest,
 ) -> Result<GetBackupRepositoryResponse, ApiError> {
     let path = match request.volume.as_str() {
-        "" => backup::CLUSTER_REPOSITORY.to_owned(),
+        "" => backup_location::CLUSTER_REPOSITORY.to_owned(),
         volume => volume_path(volume)?,
     };
     let repository = repository(&context.view().await?, &request.target, &path)?;
@@ -269,7 +270,7 @@ pub(crate) async fn get_repository(
 /// another repository.
 pub(crate) fn volume_path(volume: &str) -> Result<String, ApiError> {
     name::validate_volume(volume).map_err(|error| ApiError::Invalid(format!("volume: {error}")))?;
-    Ok(backup::volume_repository(volume))
+    Ok(backup_location::volume_repository(volume))
 }
 
 /// Rejects a service whose backup policies name a target that does not exist.

@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 
 use swarm_api::{BackupRepository, name};
-use swarm_spec::backup::{Location, VOLUMES_DIR};
+use swarm_spec::backup_location::{Location, VOLUMES_DIR};
 
 use crate::{AccessError, s3};
 

@@ -53,8 +53,8 @@ pub fn repository_in(
 /// `target`.
 pub fn last_backup_at(view: &View, target: &BackupTarget, path: &str) -> Option<UnixTime> {
     let mut volumes = view.all::<Volume>();
-    let volume =
-        volumes.find(|volume| swarm_spec::backup::volume_repository(volume.name()) == path)?;
+    let volume = volumes
+        .find(|volume| swarm_spec::backup_location::volume_repository(volume.name()) == path)?;
 
     // The target may have had another URL at the time.
     let status = volume.backup.as_ref()?;
@@ -72,7 +72,7 @@ fn known_backups(view: &View, target: &BackupTarget, path: &str) -> KnownBackups
 
     for volume in view.all::<Volume>() {
         if volume.backup.as_ref().is_some_and(|status| status.target_urls.contains(&target.url)) {
-            if swarm_spec::backup::volume_repository(volume.name()) == path {
+            if swarm_spec::backup_location::volume_repository(volume.name()) == path {
                 return KnownBackups::InRepository;
             }
             known = KnownBackups::InTarget;

@@ -8,7 +8,7 @@ use swarm_api::{BackupCredentials, BackupRepository};
 use swarm_backup::{ProcessClient, RepositoryError, password_with_mark};
 use swarm_manager::snapshot::recovery::RecoveredState;
 use swarm_manager::snapshot::schedule;
-use swarm_spec::backup::{CLUSTER_REPOSITORY, Location};
+use swarm_spec::backup_location::{CLUSTER_REPOSITORY, Location};
 use swarm_volume::job::ErrorKind;
 
 use super::prompt;

@@ -5,7 +5,7 @@ use clap::Args;
 use swarm_api::BackupTarget;
 use swarm_api::id::random_id;
 use swarm_rpc::{BackupTargetContents, SetBackupTargetRequest};
-use swarm_spec::backup::Location;
+use swarm_spec::backup_location::Location;
 
 use super::flags::{CheckFlags, TargetFlags};
 use crate::client::{Client, call};

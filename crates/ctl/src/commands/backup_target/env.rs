@@ -5,7 +5,7 @@ use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use swarm_api::BackupRepository;
 use swarm_rpc::GetBackupRepositoryRequest;
-use swarm_spec::backup::repository_url;
+use swarm_spec::backup_location::repository_url;
 
 use crate::client::{Client, call};
 use crate::output;

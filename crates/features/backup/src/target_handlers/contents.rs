@@ -10,7 +10,7 @@ use swarm_control::volume::reported::{sanitize_backup, sanitize_error};
 use swarm_identity::backup_target::repository_in;
 use swarm_raft_store::View;
 use swarm_rpc::BackupTargetContents;
-use swarm_spec::backup::{CLUSTER_REPOSITORY, volume_repository};
+use swarm_spec::backup_location::{CLUSTER_REPOSITORY, volume_repository};
 use swarm_volume::job::ErrorKind;
 use tokio::time::timeout;
 

@@ -4,7 +4,7 @@ use swarm_access::error::ApiError;
 use swarm_api::{BackupCredentials, BackupTarget, name};
 use swarm_identity::backup_target::stored_credentials;
 use swarm_raft_store::View;
-use swarm_spec::backup::Location;
+use swarm_spec::backup_location::Location;
 
 /// Maximum length of a region, in bytes.
 const MAX_REGION_LEN: usize = 64;

@@ -1,4 +1,4 @@
-//! Password hashing with scrypt (RFC 7914), on blocking threads.
+//! The rule for new passwords, and their hashing with scrypt (RFC 7914) on blocking threads.
 //!
 //! A hash is a [PHC string](https://github.com/P-H-C/phc-string-format), and is verified with the
 //! parameters that it names. The cost of new hashes can therefore change.
@@ -13,6 +13,7 @@ use scrypt::phc::PasswordHash;
 use scrypt::{Params, Scrypt};
 use swarm_access::error::ApiError;
 use swarm_api::UserCredential;
+use swarm_api::cluster::sign_in::MIN_PASSWORD_LEN;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
@@ -27,6 +28,15 @@ const VERSION_0_1_PREFIX: &str = "$scrypt$ln=15,r=8,p=3";
 /// Hashes at a time. Visitors can therefore take neither a manager's memory nor all of its cores.
 const MAX_CONCURRENT: usize = 1;
 const MAX_WAIT: Duration = Duration::from_secs(10);
+
+/// Fails if a user may not choose `password`.
+pub(super) fn check_strength(password: &str) -> Result<(), ApiError> {
+    if password.chars().count() < MIN_PASSWORD_LEN {
+        let message = format!("the password must have at least {MIN_PASSWORD_LEN} characters");
+        return Err(ApiError::Invalid(message));
+    }
+    Ok(())
+}
 
 pub(super) struct Hasher(Arc<Semaphore>);
 

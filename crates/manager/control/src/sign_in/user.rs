@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use swarm_access::error::ApiError;
-use swarm_api::cluster::sign_in::MIN_PASSWORD_LEN;
 use swarm_api::id::random_id;
 use swarm_api::time::{UnixTime, timestamp};
 use swarm_api::{ApiClient, ClientKind, ClientRole, SiteTicket, UserCredential, name};
@@ -14,7 +13,7 @@ use swarm_rpc::{
     ResetUserRequest, SignInRequest, SignInResponse,
 };
 
-use super::password::{Hasher, phc_string};
+use super::password::{Hasher, check_strength, phc_string};
 use super::second_factor::{self, Attempt, Outcome};
 use super::{CENTURY, known_browser, new_browser_digest, people, sha256, site};
 use crate::api_client;
@@ -172,11 +171,8 @@ pub(super) async fn accept_invitation(
         audit.set(format!("user {} (invitation opened)", user.name));
         return Ok(SignInResponse::default());
     }
-    if request.password.chars().count() < MIN_PASSWORD_LEN {
-        audit.set(format!("user {} (invitation)", user.name));
-        let message = format!("the password must have at least {MIN_PASSWORD_LEN} characters");
-        return Err(ApiError::Invalid(message));
-    }
+    check_strength(&request.password)
+        .inspect_err(|_| audit.set(format!("user {} (invitation)", user.name)))?;
 
     let new_credential = Some(hasher.hash(&request.password, view.has_account_tables()).await?);
     let verified = Verified { user, credential, new_credential, is_known_browser: false };

@@ -5,7 +5,7 @@ use swarm_api::object::Stored;
 use swarm_api::{Node, Volume, VolumeAssignment, VolumeOperationKind};
 use swarm_identity::backup_target;
 use swarm_raft_store::View;
-use swarm_spec::backup;
+use swarm_spec::backup_location;
 
 /// Returns the assignment for one of the volume's nodes. Only the node that uploads or
 /// downloads a backup receives the repository.
@@ -24,7 +24,12 @@ pub(crate) fn assignment(view: &View, volume: &Volume, node_id: &Id<Node>) -> Vo
             VolumeOperationKind::Restore | VolumeOperationKind::Verify => &operation.source_volume,
         };
         // Without a repository, the node fails the operation.
-        backup_target::repository(view, &operation.target, &backup::volume_repository(name)).ok()
+        backup_target::repository(
+            view,
+            &operation.target,
+            &backup_location::volume_repository(name),
+        )
+        .ok()
     });
     VolumeAssignment { volume: Some(assigned_fields(volume)), repository }
 }

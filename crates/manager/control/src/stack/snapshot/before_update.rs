@@ -15,7 +15,7 @@ use swarm_api::{Service, Stack};
 use swarm_raft_store::{Transaction, View};
 use swarm_rpc::stack_snapshot::State;
 
-use super::{all, scope, take};
+use super::{all, discard, scope, take};
 use crate::context::ControlContext;
 use crate::operator::ownership::stack_name;
 
@@ -40,7 +40,31 @@ pub fn set_count(tx: &mut Transaction, stack: &str, count: u32) -> Result<(), Ap
 /// Removes the oldest snapshots of each stack in which the transaction changes an image.
 pub fn prune(context: &ControlContext, tx: &mut Transaction) -> Result<(), ApiError> {
     for stack in stacks_with_new_images(context, tx) {
-        take::prune(context, tx, &stack)?;
+        prune_stack(context, tx, &stack)?;
+    }
+    Ok(())
+}
+
+/// Removes the snapshots from before updates that exceed the stack's setting. The newest one of a
+/// revision that has worked stays, because attempts to fix a failed update copy only damaged data.
+fn prune_stack(
+    context: &ControlContext,
+    tx: &mut Transaction,
+    stack: &Stack,
+) -> Result<(), ApiError> {
+    let view = tx.view().clone();
+    let mut automatic = all(&view, stack.name());
+    automatic.retain(|s| s.record.cause() == Cause::Update && s.state() != State::Taking);
+    automatic.reverse();
+
+    let has_worked =
+        |number: u64| stack.revisions.iter().any(|r| r.number == number && r.result().has_worked());
+    let last_good = automatic.iter().position(|snapshot| has_worked(snapshot.record.revision));
+
+    for (index, snapshot) in automatic.iter().enumerate().skip(stack.update_snapshots as usize) {
+        if Some(index) != last_good {
+            discard(tx, snapshot, context.clock.now())?;
+        }
     }
     Ok(())
 }

@@ -4,15 +4,13 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use swarm_access::error::ApiError;
-use swarm_api::object::Stored;
 use swarm_api::snapshot_ref::Cause;
 use swarm_api::stack::snapshots::{MAX_DURATION, MAX_SNAPSHOTS};
 use swarm_raft_store::{Transaction, View};
 use swarm_rpc::prelude::*;
-use swarm_rpc::stack_snapshot::State;
 use tokio::time::timeout;
 
-use super::{all, discard, scope, volumes_of};
+use super::{all, scope, volumes_of};
 use crate::context::ControlContext;
 use crate::operator;
 use crate::volume::operation;
@@ -168,28 +166,4 @@ async fn wait(context: &ControlContext, stack: &str, id: &str) -> Result<(), Api
             subscription.resync();
         }
     }
-}
-
-/// Removes the snapshots from before updates that exceed the stack's setting. The newest one of a
-/// revision that has worked stays, because attempts to fix a failed update copy only damaged data.
-pub(super) fn prune(
-    context: &ControlContext,
-    tx: &mut Transaction,
-    stack: &Stack,
-) -> Result<(), ApiError> {
-    let view = tx.view().clone();
-    let mut automatic = all(&view, stack.name());
-    automatic.retain(|s| s.record.cause() == Cause::Update && s.state() != State::Taking);
-    automatic.reverse();
-
-    let has_worked =
-        |number: u64| stack.revisions.iter().any(|r| r.number == number && r.result().has_worked());
-    let last_good = automatic.iter().position(|snapshot| has_worked(snapshot.record.revision));
-
-    for (index, snapshot) in automatic.iter().enumerate().skip(stack.update_snapshots as usize) {
-        if Some(index) != last_good {
-            discard(tx, snapshot, context.clock.now())?;
-        }
-    }
-    Ok(())
 }
