@@ -32,6 +32,13 @@ fn fields(kind: Kind, config: &Value, object: &Value) -> BTreeMap<String, String
         mounts.iter_mut().for_each(normalize_mount);
         mounts.sort_by_key(|mount| mount["Destination"].to_string());
     }
+    // Unlike Docker, the daemon drops this capability in the host's network by default.
+    if config["HostConfig"]["NetworkMode"] == "host"
+        && let Some(Value::Array(dropped)) = object.pointer_mut("/HostConfig/CapDrop")
+    {
+        dropped.retain(|capability| capability != "NET_RAW");
+    }
+
     let mut fields = BTreeMap::new();
     flatten("", &object, &mut fields);
     let ignored = ignored_prefixes(kind, config);

@@ -259,10 +259,11 @@ fn finishes(hosts: &Hosts) {
 }
 
 fn written_compose_files_can_be_deployed(hosts: &Hosts) {
+    // No registry has the images, and only other nodes have that of `web`.
+    let deploy = "swarmctl stack deploy --dry-run --resolve-image changed";
     for stack in STACKS {
-        let deploy =
-            format!("swarmctl stack deploy --dry-run -c compose/compose.{stack}.yaml {stack}");
-        eprintln!("{}", hosts.run(&deploy).ok());
+        let command = format!("{deploy} -c compose/compose.{stack}.yaml {stack}");
+        eprintln!("{}", hosts.run(&command).ok());
     }
 }
 
