@@ -24,7 +24,7 @@ const RESTORE_SCRIPT: &str = r#"
     find "$1" -name '*.json' -type f -exec sed -i "s|@STATE_DIR@|$1|g; s|@CGROUP@|$3|g" {} +"#;
 
 #[test]
-#[ignore = "needs root"]
+#[ignore = "needs root, curl"]
 fn every_fixture_loads() {
     let files = std::fs::read_dir(fixture_dir());
     let files = files.expect("failed to list fixtures").flatten().map(|file| file.path());
@@ -50,6 +50,10 @@ fn every_fixture_loads() {
         if !name.contains("unversioned") {
             check_settings(&cluster);
             check_snapshot(&cluster);
+        }
+        if version > MinorVersion::FIRST {
+            check_accounts(&cluster);
+            check_stack_data(&cluster);
         }
     }
 }
@@ -170,4 +174,24 @@ fn check_snapshot(cluster: &Cluster) {
     let mut inspect = Command::new(binary("swarmctl"));
     inspect.args(["cluster", "snapshot", "inspect", "--state-dir"]).arg(&state_dir);
     Outcome::run(inspect.arg(state_dir.join("saved.snapshot"))).ok();
+}
+
+fn check_accounts(cluster: &Cluster) {
+    wait_output(cluster, "sso ls", "http://127.0.0.1:9400");
+
+    let sign_in = "curl --silent --show-error --fail --insecure --noproxy localhost \
+                   --header 'Origin: https://localhost:8443' --header 'X-Swarm-Page: 1' \
+                   --data 'user=admin&password=correct-horse-battery' https://localhost:8443/login";
+    eventually("the user signs in", || {
+        let outcome = cluster.run_on_host("m1", sign_in);
+        if outcome.code == Some(0) { Ok(()) } else { Err(outcome.stderr) }
+    });
+}
+
+/// Checks the stored variable of the stack, and that its snapshot can still be restored.
+fn check_stack_data(cluster: &Cluster) {
+    wait_output(cluster, "stack variables --show REGION shop", "north");
+
+    cluster.ctl("m1", &["stack", "rollback", "--data", "--yes", "shop"]).ok();
+    wait_output(cluster, "exec shop_web.1 /busybox cat /data/index.html", "snapshot-content");
 }

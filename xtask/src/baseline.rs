@@ -48,7 +48,7 @@ pub fn run(args: &[String]) -> Result<()> {
     );
     ensure!(setup::is_root()?, "baseline must be run as root to start a daemon in a lab");
 
-    tools::install(&["buf", "busybox", "docker", "docker-engine", "iptables"])?;
+    tools::install(&["buf", "busybox", "curl", "docker", "docker-engine", "iptables", "openssl"])?;
     let bin_dir = match bin_dir {
         Some(bin_dir) => bin_dir,
         None => {
