@@ -46,12 +46,17 @@ pub fn report_if_decimal(item: &View<'_>, report: &mut Report) {
     }
 }
 
-/// Returns whether someone could mean `text` as an octal mode. Nobody gives the owner fewer rights
-/// than the rest, so 1023 is 01777 in decimal, as `docker compose config` writes it.
+/// Returns whether someone could mean `text` as an octal mode. That is ruled out if only the decimal
+/// value is a usual mode, as with 1023, which `docker compose config` writes for 01777.
 fn looks_octal(text: &str) -> bool {
-    let Ok(mode) = u32::from_str_radix(text, 8) else { return false };
+    let Ok(octal) = u32::from_str_radix(text, 8) else { return false };
+    text.len() >= 3 && (is_usual(octal) || !text.parse().is_ok_and(is_usual))
+}
+
+/// Returns whether the owner has all rights of the group, and the group all rights of others.
+fn is_usual(mode: u32) -> bool {
     let [owner, group, others] = [6, 3, 0].map(|shift| (mode >> shift) & 0o7);
-    text.len() >= 3 && (group | others) & !owner == 0
+    group & !owner == 0 && others & !group == 0
 }
 
 fn is_quoted(view: &View<'_>) -> bool {

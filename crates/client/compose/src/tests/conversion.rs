@@ -186,7 +186,7 @@ fn decimal_mode_that_cannot_be_meant_as_octal_is_accepted() {
     for mode in [1023, 1016, 432, 256] {
         assert!(tmpfs(mode).unwrap().warnings.is_empty(), "{mode}");
     }
-    for mode in [1777, 777, 755, 604, 400] {
+    for mode in [1777, 777, 755, 670, 604, 470, 400] {
         assert!(tmpfs(mode).unwrap_err().to_string().contains("parsed as decimal"), "{mode}");
     }
 }
