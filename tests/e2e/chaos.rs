@@ -7,6 +7,7 @@
 
 mod down_node;
 mod load;
+mod outdated_node;
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

@@ -44,7 +44,7 @@ use swarm_api::{
 use swarm_overlay_net::kernel::netns::NetNs;
 use swarm_overlay_net::{
     Attachment, HostPort, Member, NODE_LOCAL_PREFIX, NetError, NetworkTable, NodeNet, Sandbox,
-    TunnelPaths, UsernsConfig,
+    SilentPorts, TunnelPaths, UsernsConfig,
 };
 use swarm_sandbox::network::default_network_id;
 use swarm_sandbox::{AddressRequest, PortRange, SandboxConfig, SandboxError, Sandboxes};
@@ -646,6 +646,19 @@ impl Networks {
     /// Returns the task's address on the default bridge, if any.
     pub fn default_bridge_address(&self, task_id: &Id<Task>) -> Option<IpAddr> {
         self.sandboxes().address(&default_network_id(), task_id).map(IpAddr::V4)
+    }
+
+    /// Makes a task that is about to stop ignore new connections. Does nothing if the task has no
+    /// network namespace.
+    pub async fn silence_ports(
+        &self,
+        task_id: &Id<Task>,
+        ports: SilentPorts,
+    ) -> Result<(), NetworksError> {
+        match self.shared.net.silence_ports(task_id, ports).await {
+            Ok(()) | Err(NetError::UnknownSandbox(_)) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
     }
 
     /// Removes a task's network namespace if it exists.

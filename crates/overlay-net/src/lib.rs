@@ -64,6 +64,7 @@ mod uplink;
 pub use self::kernel::ping::{find_unreachable, find_unreachable_from};
 pub use self::kernel::snmp::forwarded_packets;
 pub use self::network::underlay::encapsulation;
+pub use self::rules::sandbox::SilentPorts;
 pub use change::{Change, ObjectKind, summarize_changes};
 pub use error::NetError;
 pub use fast_path::{Fallback, FastPathCounters, FastPathStatus};

@@ -20,7 +20,8 @@ use ipnet::Ipv4Net;
 
 use self::expression::{
     DESTINATION_ADDRESS, DESTINATION_PORT, FIRST_REGISTER, NO_USER, NatTarget, SECOND,
-    SOURCE_ADDRESS, TCP_FLAGS, TCP_SYN, THIRD, VERDICT_REGISTER, VNI,
+    SOURCE_ADDRESS, TCP_ACK, TCP_FLAGS, TCP_RST, TCP_SEQUENCE, TCP_SYN, THIRD, VERDICT_REGISTER,
+    VNI,
 };
 use super::uapi::*;
 use crate::netlink::message::{Buffer, no_attributes};
@@ -127,6 +128,18 @@ impl Rule {
     /// Matches TCP packets without the SYN flag.
     pub fn tcp_without_syn(self) -> Self {
         self.tcp().payload(TCP_FLAGS).mask(&[TCP_SYN]).equals(&[0])
+    }
+
+    /// Matches the packet that opens a TCP connection, but not the response to it.
+    pub fn tcp_initial_syn(self) -> Self {
+        self.tcp().payload(TCP_FLAGS).mask(&[TCP_SYN | TCP_ACK]).equals(&[TCP_SYN])
+    }
+
+    /// Matches the reset that rejects a connection to a closed port. Unlike the reset of an open
+    /// connection, it has the sequence number 0 (RFC 9293, section 3.10.7.1).
+    pub fn tcp_closed_port_reset(self) -> Self {
+        let reset = self.tcp().payload(TCP_FLAGS).mask(&[TCP_RST]).equals(&[TCP_RST]);
+        reset.payload(TCP_SEQUENCE).equals(&[0; 4])
     }
 
     /// Matches packets destined for a socket in this namespace.

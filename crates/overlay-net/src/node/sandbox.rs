@@ -568,6 +568,15 @@ impl State {
             .min_by_key(|attachment| Reverse(attachment.interface.gateway_priority))
     }
 
+    /// Returns whether a sandbox exists, and is attached to a network with an IPv6 subnet.
+    pub(super) fn has_ipv6_network(&self, id: &str) -> bool {
+        let Some(sandbox) = self.sandboxes.get(id) else { return false };
+        sandbox.record.attachments().any(|attachment| {
+            let network = self.networks.get(&attachment.network_id);
+            network.is_some_and(|network| network.record.ipv6.is_some())
+        })
+    }
+
     fn has_ipv6_egress(&self, attachment: &Attachment) -> bool {
         let network = self.networks.get(&attachment.network_id);
         network.is_some_and(|network| network.record.has_ipv6_egress())

@@ -8,6 +8,7 @@ use std::os::fd::OwnedFd;
 use std::time::Duration;
 
 use super::NodeNet;
+use crate::SilentPorts;
 use crate::error::{Context, NetError, Result};
 use crate::fast_path::resolver;
 use crate::kernel::sysctl;
@@ -51,6 +52,19 @@ impl NodeNet {
             io::Result::Ok([listener.into(), namespace.into()])
         });
         result.await?.context(|| format!("redirect connections to {target} in sandbox {id}"))
+    }
+
+    /// Makes a container ignore new connections to `ports`, until the next call.
+    ///
+    /// A node that returns from a partition selects stopped tasks until it has applied its new
+    /// assignments. Its clients then retransmit their SYN, which reaches a current task.
+    pub async fn silence_ports(&self, id: &str, ports: SilentPorts) -> Result<()> {
+        let has_ipv6 = self.inner.state.lock().await.has_ipv6_network(id);
+        let commit =
+            move || rules::sandbox::silent_port_rules(ports, has_ipv6).commit_in_current_ns();
+
+        let result = self.run_in_sandbox(id, commit).await?;
+        result.context(|| format!("silence the ports of sandbox {id}"))
     }
 
     /// Returns a descriptor of a container's network namespace.

@@ -7,6 +7,8 @@
 //!
 //! Connections to ports that use the PROXY protocol are redirected to the proxy that writes the
 //! headers.
+//!
+//! A container that is being stopped can ignore new connections; see [`SilentPorts`].
 
 use std::net::{Ipv4Addr, SocketAddrV4};
 
@@ -16,10 +18,14 @@ use crate::netfilter::rule::Rule;
 
 const RESOLVER_CHAIN: &str = "resolver";
 const RESOLVER_NAT_CHAIN: &str = "resolver-port";
+const CLOSED_PORTS_CHAIN: &str = "closed-ports";
+const OPEN_PORTS_CHAIN: &str = "open-ports";
 const INPUT: Hook =
     Hook { kind: "filter", hook_number: libc::NF_INET_LOCAL_IN, priority: libc::NF_IP_PRI_FILTER };
 const OUTPUT: Hook =
     Hook { kind: "nat", hook_number: libc::NF_INET_LOCAL_OUT, priority: libc::NF_IP_PRI_NAT_DST };
+const OUTPUT_FILTER: Hook =
+    Hook { kind: "filter", hook_number: libc::NF_INET_LOCAL_OUT, priority: libc::NF_IP_PRI_FILTER };
 const PREROUTING: Hook =
     Hook { kind: "nat", hook_number: libc::NF_INET_PRE_ROUTING, priority: libc::NF_IP_PRI_NAT_DST };
 
@@ -85,4 +91,41 @@ pub(crate) fn redirect_rules(target: SocketAddrV4, proxy_port: u16) -> Batch {
     let client = Rule::new().iifname_prefix(ETH_PREFIX).tcp_to(*target.ip(), target.port());
     batch.add_rule(&chain, &client.dnat_to(*target.ip(), Some(proxy_port)));
     batch
+}
+
+/// The TCP ports on which a container ignores connection attempts from other hosts. Their clients
+/// retransmit instead of failing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SilentPorts {
+    /// Every port. Established connections continue.
+    All,
+    /// The ports without a listener.
+    Closed,
+}
+
+/// Returns the rules that silence `ports`, and replace earlier ones.
+pub(crate) fn silent_port_rules(ports: SilentPorts, has_ipv6: bool) -> Batch {
+    let mut batch = Batch::new();
+    add_silent_port_chains(&mut batch, ports);
+    if has_ipv6 {
+        batch.with_ipv6_table(|batch| add_silent_port_chains(batch, ports));
+    }
+    batch
+}
+
+fn add_silent_port_chains(batch: &mut Batch, ports: SilentPorts) {
+    batch.new_table();
+    for (chain, hook) in [(CLOSED_PORTS_CHAIN, OUTPUT_FILTER), (OPEN_PORTS_CHAIN, INPUT)] {
+        batch.add_base_chain(chain, hook);
+        batch.flush_chain(chain);
+    }
+
+    // A stop script may connect to its own server to learn whether that has exited.
+    let reset = Rule::new().oifname_is_not("lo").tcp_closed_port_reset();
+    batch.add_rule(CLOSED_PORTS_CHAIN, &reset.drop());
+
+    if ports == SilentPorts::All {
+        let attempt = Rule::new().iifname_is_not("lo").tcp_initial_syn();
+        batch.add_rule(OPEN_PORTS_CHAIN, &attempt.drop());
+    }
 }

@@ -51,11 +51,14 @@ pub(super) const DESTINATION_ADDRESS: Field = network_field(16, 4);
 pub(super) const SOURCE_PORT: Field = transport_field(0, 2);
 /// Destination port in TCP, UDP and SCTP headers.
 pub(super) const DESTINATION_PORT: Field = transport_field(2, 2);
+pub(super) const TCP_SEQUENCE: Field = transport_field(4, 4);
 pub(super) const TCP_FLAGS: Field = transport_field(13, 1);
 /// VXLAN network identifier, following the UDP header and the VXLAN flags (RFC 7348).
 pub(super) const VNI: Field = transport_field(12, 3);
 
 pub(super) const TCP_SYN: u8 = 0x02;
+pub(super) const TCP_RST: u8 = 0x04;
+pub(super) const TCP_ACK: u8 = 0x10;
 
 impl Rule {
     pub(super) fn protocol(self, number: c_int) -> Self {

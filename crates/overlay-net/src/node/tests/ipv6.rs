@@ -52,6 +52,39 @@ async fn dual_stack_works_within_and_across_hosts() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs root"]
+async fn stopping_container_ignores_new_connections() {
+    let cluster = TestCluster::new(2).await;
+    cluster.apply(1, &[(0, 10), (1, 11)], with_ipv6).await;
+    let client = cluster.create_container(0, 1, 10, vec![]).await;
+    let server = cluster.create_container(1, 1, 11, vec![]).await;
+    serve_tcp(&server, 80, "server").await;
+    let addresses: [IpAddr; 2] = [address(1, 11).into(), ipv6_address(1, 11).into()];
+    for to in addresses {
+        let error = request_tcp(&client, (to, 81)).await.unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::ConnectionRefused, "{to}");
+    }
+
+    cluster.hosts[1].net.silence_ports("c11", crate::SilentPorts::All).await.unwrap();
+    for to in addresses {
+        let remote = request_tcp(&client, (to, 80)).await.unwrap_err();
+        assert_eq!(remote.kind(), ErrorKind::TimedOut, "{to}");
+        assert!(request_tcp(&server, (to, 80)).await.unwrap().starts_with("server"));
+    }
+    serve_tcp(&client, 80, "client").await;
+    assert!(request_tcp(&server, (address(1, 10), 80)).await.unwrap().starts_with("client"));
+
+    cluster.hosts[1].net.silence_ports("c11", crate::SilentPorts::Closed).await.unwrap();
+    for to in addresses {
+        let remote = request_tcp(&client, (to, 81)).await.unwrap_err();
+        assert_eq!(remote.kind(), ErrorKind::TimedOut, "{to}");
+        let local = request_tcp(&server, (to, 81)).await.unwrap_err();
+        assert_eq!(local.kind(), ErrorKind::ConnectionRefused, "{to}");
+        assert!(request_tcp(&client, (to, 80)).await.unwrap().starts_with("server"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn vips_share_backends_across_address_families() {
     let cluster = TestCluster::new(2).await;
     let endpoints = [(0, 10), (0, 11), (1, 12)];
