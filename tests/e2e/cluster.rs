@@ -200,12 +200,8 @@ fn manager_that_was_removed_while_down_leaves_like_a_worker() {
         outcome => Err(outcome.stderr),
     });
 
+    // The request arrives before m3 knows of its removal.
     cluster.lab().start("m3").expect("failed to start daemon");
-    eventually("m3 knows of its removal", || {
-        let info = cluster.ctl("m3", &["info"]).stdout;
-        if info.contains("was removed from the swarm") { Ok(()) } else { Err(info) }
-    });
-
     let outcome = cluster.ctl("m3", &["cluster", "leave"]);
     assert_eq!(outcome.stderr.trim(), "");
     assert_eq!(outcome.ok(), "Node left the swarm.");

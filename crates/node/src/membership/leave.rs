@@ -22,6 +22,8 @@ const REMOVAL_TIMEOUT: Duration = Duration::from_secs(10);
 const ROLE_CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time for this manager to learn of a demotion that the leader has just acknowledged.
 const DEMOTION_DELAY: Duration = Duration::from_secs(3);
+/// Time for a manager that has just started to learn what happened to it while it was down.
+const FIRST_SESSION_DELAY: Duration = Duration::from_secs(20);
 /// Timeout for a request, after which the next manager is tried.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Delay between rounds of requests to all managers.
@@ -52,18 +54,8 @@ impl Membership {
             return Err(Status::failed_precondition("this node is not part of a swarm"));
         };
 
-        // A clone has the ID of another machine, which must remain a voter. A manager that was
-        // removed while it was down is no longer a voter, although its own state says so.
-        let is_outsider = {
-            let session = member.session();
-            let session = session.borrow();
-            session.is_clone || session.removal_reason.is_some()
-        };
-
         let mut warning = String::new();
-        if !is_outsider
-            && let Some((manager, impact)) = manager_after_role_change(member, force).await
-        {
+        if let Some((manager, impact)) = manager_after_role_change(member, force).await {
             let removal = impact.removal;
             if !force {
                 return Err(Status::failed_precondition(leave_error(&impact)));
@@ -133,7 +125,7 @@ impl QuorumImpact {
 }
 
 /// Returns the local manager, or `None` on a worker. Waits for a pending role change, so that a
-/// recently demoted node leaves as a worker.
+/// recently demoted or removed node leaves as a worker.
 async fn manager_after_role_change(
     member: &Member,
     force: bool,
@@ -141,13 +133,18 @@ async fn manager_after_role_change(
     let start = Instant::now();
     let deadline = start + ROLE_CHANGE_TIMEOUT;
     loop {
-        // A clone leaves like a worker, because it would otherwise remove the original.
+        // A clone has the ID of another machine, which must remain a voter. A manager that was
+        // removed while it was down is no longer a voter, although its own state says so.
+        let session = member.session().borrow().clone();
+        if session.is_clone || session.removal_reason.is_some() {
+            return None;
+        }
         let manager = member.manager().await.filter(|manager| !manager.is_clone())?;
         let impact = QuorumImpact::compute(&manager, &member.identity().node_id).await;
 
         // A follower's replica lags, so it must not refuse at once.
-        let may_be_demoted =
-            !force && impact.removal.remaining > 0 && start.elapsed() < DEMOTION_DELAY;
+        let delay = if session.message.is_some() { DEMOTION_DELAY } else { FIRST_SESSION_DELAY };
+        let may_be_demoted = !force && impact.removal.remaining > 0 && start.elapsed() < delay;
         let must_wait = impact.is_role_changing || may_be_demoted;
         if !must_wait || timeout_at(deadline, sleep(RETRY_DELAY)).await.is_err() {
             return Some((manager, impact));
