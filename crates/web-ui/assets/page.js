@@ -200,10 +200,13 @@ async function loadPanel(panel) {
   let text;
   try {
     const url = (panel.requestedUrl = panel.dataset.load);
+    const request = (panel.requestCount = (panel.requestCount ?? 0) + 1);
     const response = await fetch(url, { headers: { "x-swarm-page": pageKey() } });
     if (response.status === 401) return location.reload();
     text = await response.text();
-    if (url !== panel.dataset.load) return;
+    // A late response would bring back the buttons of an earlier state, in the place of the current ones.
+    if (url !== panel.dataset.load || request < panel.shownRequest) return;
+    panel.shownRequest = request;
     // The object was removed, so its controls must disappear.
     if (response.status === 404) panel.replaceChildren();
     if (response.ok) {

@@ -154,6 +154,22 @@ def check_denied(page, node_id):
     assert page.evaluate("async () => (await fetch('/panel/config/shop_site')).status") == 403
 
 
+def check_late_response(page):
+    """Answers two requests of a panel in reverse order."""
+    load_twice_js = """async () => {
+        const [panel, answers, realFetch] = [createElement("div", {"data-load": "/panel"}), [], window.fetch];
+        window.fetch = () => new Promise((resolve) => answers.push(resolve));
+        const [first, second] = [loadPanel(panel), loadPanel(panel)];
+        window.fetch = realFetch;
+        answers[1](new Response("new"));
+        await second;
+        answers[0](new Response("old"));
+        await first;
+        return panel.textContent;
+    }"""
+    assert page.evaluate(load_twice_js) == "new"
+
+
 def starts_with(name):
     """Returns a pattern for an accessible name. A string would match any part of it, such as "Start" in "Restart"."""
     return re.compile(f"^{re.escape(name)}")
@@ -161,12 +177,14 @@ def starts_with(name):
 
 def act(page, button, result, fields=()):
     """Opens the dialog of a button, fills in and submits it, and waits for the result."""
+    # A toast is visible for four seconds, which a slow machine can miss. Its text stays, so the previous one must go.
+    page.locator("#toast").evaluate("(toast) => toast.replaceChildren()")
     page.locator("main").get_by_role("button", name=starts_with(button)).first.click()
     dialog = page.get_by_role("dialog")
     for label, value in dict(fields).items():
         dialog.get_by_role("textbox", name=starts_with(label)).fill(value)
     dialog.get_by_role("button").filter(has_not_text="Cancel").last.click()
-    expect(page.locator("#toast:visible, dialog [role=alert]:visible").last).to_contain_text(result)
+    expect(page.locator("#toast, dialog [role=alert]:visible").last).to_contain_text(result)
 
 
 def use_files_and_networks(page):
@@ -251,6 +269,7 @@ def find_linked_pages(page, address, directory):
 
 def test_admin(page, address, directory):
     linked_pages, paths = find_linked_pages(page, address, directory)
+    check_late_response(page)
     visit_pages(page, "admin", linked_pages)
     use_containers_and_clients(page, paths["container"], directory)
 
