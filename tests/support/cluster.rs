@@ -223,9 +223,15 @@ impl Cluster {
 
     /// Runs `swarmctl lab SUBCOMMAND --name NAME ARGS` for this lab.
     pub fn lab_command(&self, subcommand: &str, args: &[&str]) -> Outcome {
+        Outcome::run(&mut self.build_lab_command(subcommand, args))
+    }
+
+    /// Builds the command of [`Self::lab_command`]. A daemon that it starts inherits its environment.
+    pub fn build_lab_command(&self, subcommand: &str, args: &[&str]) -> Command {
         let mut command = Command::new(binary("swarmctl"));
         command.args(["lab", subcommand, "--name", &self.name]).args(args);
-        Outcome::run(command.env("SWARM_LAB_ROOT", self.root.path()))
+        command.env("SWARM_LAB_ROOT", self.root.path());
+        command
     }
 
     /// Returns the lab of the cluster.

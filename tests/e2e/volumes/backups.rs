@@ -412,6 +412,43 @@ fn cluster_and_volumes_are_recovered_from_s3() {
     Outcome::run(cluster.shell_command("m1", &create).envs(S3Server::CREDENTIALS)).ok();
 }
 
+/// Fedora 44 has only one of the bundles of trusted certificates:
+/// <https://fedoraproject.org/wiki/Changes/droppingOfCertPemFile>.
+#[test]
+#[ignore = "needs root, rclone, weed"]
+fn backs_up_over_https_with_the_certificates_of_fedora() {
+    let (s3, certificate) = S3Server::start_with_tls();
+    s3.enable_versioning();
+    let fixture = Fixture::new(0);
+    let cluster = &fixture.cluster;
+    s3.connect(cluster);
+
+    let url = format!("s3:{}", s3.https_url());
+    let error = fixture.create_target("s3", &url, "correct").failure();
+    assert!(error.contains("certificate"), "{error}");
+
+    // The mount exists only in the namespace of the host.
+    let replace_bundles = format!(
+        "cp -a /etc /run/etc && rm -rf /run/etc/ssl /run/etc/pki && \
+         mkdir -p /run/etc/pki/ca-trust/extracted/pem && \
+         echo '{certificate}' > /run/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem && \
+         mount -n --bind /run/etc /etc"
+    );
+    cluster.lab_command("stop", &["m1"]).ok();
+    cluster.run_on_host("m1", &replace_bundles).ok();
+    let mut start = cluster.build_lab_command("start", &["m1"]);
+    Outcome::run(start.env_remove("SSL_CERT_FILE").env_remove("SSL_CERT_DIR")).ok();
+
+    create_stateful(cluster, "db", "m1", "");
+    exec(cluster, "db", "echo row > /data/file");
+    fixture.create_target("s3", &url, "correct").ok();
+    fixture.ctl("volume backup create db --target s3");
+
+    fixture.ctl("volume restore db --target s3 --to copy");
+    let restored = std::fs::read_to_string(data_dir(cluster, "m1", "copy").join("file"));
+    assert_eq!(restored.unwrap(), "row\n");
+}
+
 fn deploy_shop(fixture: &Fixture) {
     let cluster = &fixture.cluster;
     fixture.ctl("node update --label-add db=true w1");
