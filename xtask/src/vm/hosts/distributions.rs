@@ -89,7 +89,8 @@ pub fn run_on(package: &Path, bin_dir: &Path, names: &[String], pause: bool) -> 
     for host in select(names)? {
         println!("\nhost: {}", host.name);
         let network = super::create_network(&directory.join(host.name), &image)?;
-        let server = Server::create(&network, &image, 1)?.with_parameters(host.kernel_parameters);
+        let server =
+            Server::create(&network, &image, 1)?.with_aes().with_parameters(host.kernel_parameters);
         let report = Report::new(pause.then(|| network.login_hint()));
         let tutorial = Tutorial { network: &network, server: &server, bin_dir };
 

@@ -30,6 +30,7 @@ pub struct Server {
     kernel: PathBuf,
     initramfs: PathBuf,
     cpus: u8,
+    emulated_cpu: &'static str,
     parameters: &'static str,
     emulator: Mutex<Option<Background>>,
     /// 1 or 2, which determines the name and the addresses.
@@ -46,6 +47,7 @@ impl Server {
             kernel: image.kernel(),
             initramfs: image.initramfs(),
             cpus: 1,
+            emulated_cpu: "qemu64",
             parameters: "",
             emulator: Mutex::default(),
             number,
@@ -64,6 +66,13 @@ impl Server {
         self
     }
 
+    /// Emulates a CPU with instructions for AES, which doubles the speed of SSH and TLS. Libraries then
+    /// also use its vector instructions, which halves the speed of checksums and of the overlay's cipher.
+    pub fn with_aes(mut self) -> Self {
+        self.emulated_cpu = "Westmere";
+        self
+    }
+
     /// Adds kernel parameters.
     pub fn with_parameters(mut self, parameters: &'static str) -> Self {
         self.parameters = parameters;
@@ -77,8 +86,7 @@ impl Server {
         if is_kvm_usable(&self.kernel) {
             command.args(["-accel", "kvm", "-cpu", "max"]);
         } else {
-            // The default model has no instructions for AES, which makes SSH and TLS slow.
-            command.args(["-accel", "tcg", "-cpu", "Westmere"]);
+            command.args(["-accel", "tcg", "-cpu", self.emulated_cpu]);
         }
 
         command.args(["-smp", &self.cpus.to_string()]);
