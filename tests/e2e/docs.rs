@@ -94,7 +94,7 @@ fn web_application_tutorial() {
         symlink(workspace().join(dir), page.file(dir)).unwrap();
     }
 
-    page.run(&cluster);
+    page.run_without_stand_ins(&cluster);
 }
 
 #[test]

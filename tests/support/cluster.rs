@@ -9,6 +9,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Instant;
 
 use swarm_lab::{Lab, Labs};
 use tempfile::TempDir;
@@ -33,6 +34,7 @@ pub struct Cluster {
     name: String,
     root: TempDir,
     lab: Lab,
+    start: Instant,
 }
 
 /// Options for starting the hosts of a cluster.
@@ -136,6 +138,7 @@ impl Cluster {
 
     fn start(options: &Options<'_>) -> Self {
         panics::record();
+        let start = Instant::now();
 
         // Avoid tmpfs, which overlayfs may not support as an upper directory.
         let root = TempDir::with_prefix_in("swarm-e2e-", "/var/tmp")
@@ -170,7 +173,7 @@ impl Cluster {
             let _ = Labs::with_root(root.path()).remove(&name, &|_| {});
             panic!("{}\n{}{}", outcome.command_line, outcome.stdout, outcome.stderr);
         }
-        Self { name, root, lab: lab.expect("checked above") }
+        Self { name, root, lab: lab.expect("checked above"), start }
     }
 
     /// Like [`Self::new`], with the busybox image loaded on m1.
@@ -386,6 +389,9 @@ impl Drop for Cluster {
         } else {
             fast_path::record_packets(self);
         }
+
+        // If the test times out, its output shows whether the removal is to blame.
+        eprintln!("lab {}: removing after {:.0?}", self.name, self.start.elapsed());
         if let Err(error) = Labs::with_root(self.root.path()).remove(&self.name, &|_| {}) {
             eprintln!("lab {}: {error}", self.name);
         }

@@ -89,7 +89,11 @@ impl Page {
     /// output, and panics if one fails.
     pub fn run(&self, cluster: &Cluster) -> String {
         self.load_images(cluster);
+        self.run_without_stand_ins(cluster)
+    }
 
+    /// Like [`Self::run`], for a page whose commands provide its images.
+    pub fn run_without_stand_ins(&self, cluster: &Cluster) -> String {
         let mut shell = self.shell("eval \"$(swarmctl lab env m1)\"");
         shell.env("SWARM_LAB", cluster.lab().name());
         shell.env("SWARM_LAB_ROOT", cluster.lab().dir().parent().unwrap());

@@ -11,8 +11,7 @@ use crate::process;
 /// The name that stands for all of [`GATE_SUITES`].
 pub const GATE: &str = "gate";
 
-/// The suites that a release must pass, in the order in which they run. Together, they should take
-/// two to three hours on two cores.
+/// The suites that a release must pass, in the order in which they run.
 pub const GATE_SUITES: &[&str] = &[
     "e2e-all",
     "docker-py",
