@@ -11,8 +11,8 @@ use swarm_engine::{
 };
 use swarm_image::RegistryAccess;
 
-/// Timeout for a single test step.
-pub const STEP_TIMEOUT: Duration = Duration::from_secs(20);
+/// Ends a step that hangs. In an emulated machine, `seq 1000000` alone takes 15 seconds.
+pub const STEP_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// BusyBox commands that are linked into the test image.
 const APPLETS: &[&str] = &[
