@@ -8,6 +8,9 @@ const USAGE: &str =
     "usage: cargo xtask soak [--nodes N] [--duration D] [--seed S] [--faults combined|single]";
 /// Three managers, and at least one worker.
 const NODES: RangeInclusive<u8> = 4..=50;
+/// All nodes share the machine, and `doctor` probes every pair. With twice as many on two cores, it
+/// delays the nodes by more than the invariants allow.
+const DEFAULT_NODES: u8 = 10;
 const DEFAULT_DURATION: Duration = Duration::from_hours(2);
 /// A shorter run may not complete every kind of operation.
 const MIN_DURATION: Duration = Duration::from_secs(60);
@@ -32,8 +35,12 @@ pub enum Faults {
 impl Options {
     pub fn parse(args: &[String]) -> Result<Self, String> {
         let seed = u64::from(rand::random::<u32>());
-        let mut options =
-            Self { nodes: 20, duration: DEFAULT_DURATION, seed, faults: Faults::Combined };
+        let mut options = Self {
+            nodes: DEFAULT_NODES,
+            duration: DEFAULT_DURATION,
+            seed,
+            faults: Faults::Combined,
+        };
         for pair in args.chunks(2) {
             let [name, value] = pair else {
                 return Err(format!("{} requires a value\n\n{USAGE}", pair[0]));

@@ -18,6 +18,8 @@ pub const LONG_LIVED_NODES: [&str; 2] = ["m1", "w1"];
 const DEADLINE: Duration = Duration::from_secs(240);
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(180);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval at which a long wait logs its reason.
+const NOTICE_INTERVAL: Duration = Duration::from_secs(15);
 
 pub struct Run {
     pub cluster: Cluster,
@@ -190,15 +192,23 @@ impl Run {
         mut condition: impl FnMut() -> Result<T, String>,
     ) -> Option<T> {
         let start = Instant::now();
+        let mut next_notice = NOTICE_INTERVAL;
         loop {
-            match condition() {
+            let error = match condition() {
                 Ok(value) => return Some(value),
-                Err(error) if start.elapsed() > deadline => {
-                    self.violate(invariant, format!("{description}: timed out: {error}"));
-                    return None;
-                }
-                Err(_) => sleep(RETRY_INTERVAL),
+                Err(error) => error,
+            };
+
+            let elapsed = start.elapsed();
+            if elapsed > deadline {
+                self.violate(invariant, format!("{description}: timed out: {error}"));
+                return None;
             }
+            if elapsed > next_notice {
+                self.log(&format!("{description}: still waiting after {elapsed:.0?}: {error}"));
+                next_notice = elapsed + NOTICE_INTERVAL;
+            }
+            sleep(RETRY_INTERVAL);
         }
     }
 

@@ -98,7 +98,7 @@ usage: cargo xtask COMMAND
                      Run managers in the simulator
   soak [--nodes N] [--duration D] [--seed S] [--faults combined|single]
                      Run a mixed workload with faults, and check for lost writes, failed
-                     requests, wrong diagnoses and leaks (default: 20 nodes, 2h)
+                     requests, wrong diagnoses and leaks (default: 10 nodes, 2h)
   vm [SUITE…]        Test the daemon and engine in a cgroup v2 VM (slow); suites:
                      smoke, limits, delegation, security, apparmor, lan, engine, arm64, kernels
   vm e2e [--bin-dir DIR] [--pause] [PREFIX…]
