@@ -8,8 +8,7 @@ const USAGE: &str =
     "usage: cargo xtask soak [--nodes N] [--duration D] [--seed S] [--faults combined|single]";
 /// Three managers, and at least one worker.
 const NODES: RangeInclusive<u8> = 4..=50;
-/// All nodes share the machine, and `doctor` probes every pair. With twice as many on two cores, it
-/// delays the nodes by more than the invariants allow.
+/// All nodes share the machine. Twice as many overload two cores, and the invariants limit delays.
 const DEFAULT_NODES: u8 = 10;
 const DEFAULT_DURATION: Duration = Duration::from_hours(2);
 /// A shorter run may not complete every kind of operation.
